@@ -66,9 +66,8 @@ fn settings(args: &ScalingArgs) -> Result<(BacklogQuery, ScalingOptions), CliErr
     if args.min > args.max {
         return Err(CliError::usage(format!("--min {} is above --max {}", args.min, args.max)));
     }
-    let mut query = BacklogQuery::default();
-    query.labels = args.label.iter().cloned().collect();
-    query.only_labeled = args.only_labeled;
+    let query =
+        BacklogQuery { labels: args.label.iter().cloned().collect(), only_labeled: args.only_labeled };
     let mut options = ScalingOptions::new(args.min, args.max);
     options.scale_up_after = args.scale_up_after;
     options.scale_down_after = args.scale_down_after;

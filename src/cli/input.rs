@@ -109,10 +109,12 @@ pub(crate) async fn upload(
     name: Option<&str>,
     read: ReadOptions,
 ) -> Result<DatasetView, CliError> {
-    let mut options = UploadOptions::default();
-    options.name =
-        Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into)).filter(|name| !name.is_empty());
-    options.read = read;
+    let options = UploadOptions {
+        name: Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into))
+            .filter(|name| !name.is_empty()),
+        read,
+        ..Default::default()
+    };
     let uploaded = send(session, file, &options).await;
     if session.console.json {
         return uploaded;
@@ -137,10 +139,12 @@ pub(crate) async fn upload_like(
     model: &str,
     read: ReadOptions,
 ) -> Result<DatasetView, CliError> {
-    let mut options = UploadOptions::default();
-    options.name = Some(dataset_name(Path::new(file)));
-    options.model = Some(model.into());
-    options.read = read;
+    let options = UploadOptions {
+        name: Some(dataset_name(Path::new(file))),
+        model: Some(model.into()),
+        read,
+        ..Default::default()
+    };
     send(session, file, &options).await
 }
 
@@ -151,8 +155,7 @@ pub(crate) async fn upload_like_dataset(
     dataset: &DatasetView,
     read: &ReadOptions,
 ) -> Result<DatasetView, CliError> {
-    let mut options = UploadOptions::default();
-    options.like = Some(dataset.id.to_string());
+    let mut options = UploadOptions { like: Some(dataset.id.to_string()), ..Default::default() };
     let layout = read.pairs().filter(|(name, _)| !matches!(*name, "type" | "keep" | "target"));
     options.read = ReadOptions::from_pairs(layout).map_err(|error| CliError::usage(error.to_string()))?;
     send(session, file, &options).await
@@ -275,9 +278,8 @@ pub(crate) async fn upload_example(
     name: Option<&str>,
     read: ReadOptions,
 ) -> Result<DatasetView, CliError> {
-    let mut options = UploadOptions::default();
-    options.name = Some(name.unwrap_or(example.name()).into());
-    options.read = read;
+    let options =
+        UploadOptions { name: Some(name.unwrap_or(example.name()).into()), read, ..Default::default() };
     let body = stream::iter([Ok(Bytes::from_static(example.csv()))]);
     let dataset = session.client.create_dataset(&options, "text/csv", body).await?;
     announce(session, &dataset);

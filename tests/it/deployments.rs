@@ -223,8 +223,7 @@ async fn deployments_are_listed_in_pages() {
     for name in ["c", "a", "b"] {
         cluster.client.deploy(name, &NewDeployment::new("m@1")).await.unwrap();
     }
-    let mut query = NameQuery::default();
-    query.limit = Some(2);
+    let mut query = NameQuery { limit: Some(2), ..Default::default() };
     for expected in [&["a", "b"][..], &["c"]] {
         let page = cluster.client.deployments(&query).await.unwrap();
         assert_eq!(Vec::from_iter(page.items.iter().map(|view| &view.name)), expected);

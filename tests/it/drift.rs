@@ -100,8 +100,7 @@ async fn apply(client: &Client, name: &str, trigger: &str) -> Vec<Note> {
 }
 
 async fn expect_runs(client: &Client, workflow: &str, count: usize) {
-    let mut query = RunQuery::default();
-    query.workflow = Some(workflow.into());
+    let query = RunQuery { workflow: Some(workflow.into()), ..Default::default() };
     until("the trigger has fired", async || {
         (client.runs(&query).await.unwrap().items.len() == count).then_some(())
     })

@@ -42,9 +42,7 @@ async fn train(cluster: &TestCluster, name: &str, target: &str, models: Vec<NewM
 }
 
 fn effort(effort: Effort) -> FitOptions {
-    let mut options = FitOptions::default();
-    options.effort = Some(effort);
-    options
+    FitOptions { effort: Some(effort), ..Default::default() }
 }
 
 fn fast() -> FitOptions {

@@ -115,8 +115,8 @@ async fn predict_dataset(
     let request = PredictionRequest::new(model, dataset);
     let id = client.create_prediction(&request).await?.id.to_string();
     client.watch_prediction(&id, |_| ()).await?;
-    let mut options = DownloadOptions::default();
-    options.keep = keep.iter().map(|name| (*name).into()).collect();
+    let options =
+        DownloadOptions { keep: keep.iter().map(|name| (*name).into()).collect(), ..Default::default() };
     Ok(client.download_results(&id, "text/csv", &options).await?.collect().await.unwrap().to_bytes().into())
 }
 

@@ -183,8 +183,7 @@ async fn retrain_on(client: &Client, rows: String) -> RunView {
 #[tokio::test(flavor = "multi_thread")]
 async fn retraining_deploys_neither_a_partial_history_nor_a_model_that_fails_its_checks() {
     let (_cluster, client) = with_zeros().await;
-    let mut new = NewRetraining::default();
-    new.history = Some("a\"b".into());
+    let new = NewRetraining { history: Some("a\"b".into()), ..Default::default() };
     assert!(client.retrain("d", &new).await.unwrap_err().to_string().contains("must name a versioned file"));
     let applied = client.retrain("d", &NewRetraining::default()).await.unwrap();
     assert_eq!(applied.history.as_deref(), Some("d-history"));

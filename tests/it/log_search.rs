@@ -54,8 +54,7 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
     let other = results.nodes.iter().find(|node| node.node == "other").unwrap();
     assert!(!other.responded && other.warning.as_ref().unwrap().contains("no address"), "{other:?}");
 
-    let mut query = LogQuery::default();
-    query.cursor = Some("nonsense".into());
+    let query = LogQuery { cursor: Some("nonsense".into()), ..Default::default() };
     let Err(ClientError::Problem(problem)) = client.search_logs(&query).await else { panic!() };
     assert_eq!(problem.code, "bad-cursor");
 }

@@ -253,8 +253,7 @@ async fn a_trigger_says_why_it_waits_and_fires_again_after_a_rejected_challenger
     let s = Setup::new().await;
     let client = s.client();
     s.register(10, |row| (row % 2).to_string()).await;
-    let mut query = RunQuery::default();
-    query.workflow = Some("w".into());
+    let query = RunQuery { workflow: Some("w".into()), ..Default::default() };
     let expect = async |runs: usize, phase: TriggerPhase, reason: &str| {
         let state = until("the trigger is in its phase", async || {
             let found = client.runs(&query).await.unwrap().items;

@@ -95,8 +95,7 @@ async fn a_version_keeps_its_lineage_and_outlives_its_training() {
     assert_eq!(batch_predict(client, "price@latest").await, expected);
     assert!(client.model("price").await.unwrap_err().to_string().contains("'price@latest'"));
 
-    let mut change = AnnotationChange::default();
-    change.description = Some("Windsor".into());
+    let mut change = AnnotationChange { description: Some("Windsor".into()), ..Default::default() };
     change.tags.extend([("a".into(), None), ("b".into(), Some("2".into()))]);
     client.annotate_model("price", Some(1), &change).await.unwrap();
     let registered = client.registered_model("price").await.unwrap();

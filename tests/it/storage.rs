@@ -93,8 +93,7 @@ impl DiskCluster {
     }
 
     async fn predictions(&self) -> Bytes {
-        let mut options = DownloadOptions::default();
-        options.keep = vec!["price".into()];
+        let options = DownloadOptions { keep: vec!["price".into()], ..Default::default() };
         whole(self.client.download_results("prices", "text/csv", &options).await.unwrap()).await
     }
 

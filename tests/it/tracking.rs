@@ -408,9 +408,7 @@ async fn tokens_teams_quotas_and_the_audit_trail_cover_runs() {
     hr.log(&run, 1).await;
 
     hr.post("runs/delete", json!({"run_id": run})).await;
-    let mut query = AuditQuery::default();
-    query.resource = Some(run);
-    query.owner = Some("hr".into());
+    let query = AuditQuery { resource: Some(run), owner: Some("hr".into()), ..Default::default() };
     let events = admin.audit(&query).await.unwrap().items;
     let actions =
         Vec::from_iter(events.iter().filter_map(|event| event.action.strip_prefix("POST /api/2.0/mlflow/")));

@@ -93,9 +93,7 @@ async fn apply(client: &Client, name: &str, rest: &str) {
 }
 
 async fn runs(client: &Client, workflow: &str) -> Vec<RunView> {
-    let mut query = RunQuery::default();
-    query.workflow = Some(workflow.into());
-    query.limit = Some(1000);
+    let query = RunQuery { workflow: Some(workflow.into()), limit: Some(1000), ..Default::default() };
     client.runs(&query).await.unwrap().items.into_iter().rev().collect()
 }
 

@@ -19,7 +19,7 @@ impl Node {
             self.blob_gc.insert(blob, (), self.now + self.settings.blob_grace);
         }
         if !garbage.is_empty() {
-            self.effects.push(Effect::Discard(garbage).into());
+            self.effects.push(Effect::Discard(garbage));
         }
     }
 }

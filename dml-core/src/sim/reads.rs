@@ -24,7 +24,7 @@ pub(super) const REUSED_NAME: &str = "latest";
 /// The expected result of a read.
 pub(super) enum ExpectedRead {
     /// A change that was acknowledged at this time, when these hosts lacked its resource and were no longer waited for.
-    Change(ExpectedChange, Duration, Vec<usize>),
+    Change(Box<ExpectedChange>, Duration, Vec<usize>),
     /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
     Bearers(Vec<Digest>),
 }
@@ -63,7 +63,7 @@ impl World<'_> {
             let ticket = self.schedule_read(host, Request::Watch { id: change.id, seen: 0, wait_ms: 0 });
             self.history
                 .reads
-                .insert(ticket, ExpectedRead::Change(change.clone(), self.now, cut_off.clone()));
+                .insert(ticket, ExpectedRead::Change(change.clone().into(), self.now, cut_off.clone()));
             if change.name.as_deref() == Some(REUSED_NAME) {
                 self.schedule_read(
                     host,

@@ -224,7 +224,7 @@ impl World<'_> {
             return;
         }
         host_state.tick_at = None;
-        self.ingest_event(host, Event::Tick.into());
+        self.ingest_event(host, Event::Tick);
     }
 
     pub(super) fn schedule_tick(&mut self, host: usize) {

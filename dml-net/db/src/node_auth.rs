@@ -106,7 +106,7 @@ mod tests {
             is_congested: false,
             message,
         };
-        crate::messaging::encode_messages(&[envelope.into()], &Default::default()).to_vec()
+        crate::messaging::encode_messages(&[envelope], &Default::default()).to_vec()
     }
 
     /// Returns the first datagram that a node sends after a handshake.

@@ -134,8 +134,8 @@ pub(super) async fn compute(
         None => WorkOutcome::Partial(stored.digest),
         Some(finished) => WorkOutcome::State { state: stored.digest, finished },
     };
-    let mut continuation = Continuation::default();
-    continuation.speed = shared.slots.resources().speed.filter(|_| !host.has_assistants());
+    let continuation =
+        Continuation { speed: shared.slots.resources().speed.filter(|_| !host.has_assistants()) };
     Ok(UnitReport {
         continuation: (spec.plan.units == 1 && finished == Some(false)).then_some(continuation),
         keeps_turn: host.keeps_turn(),

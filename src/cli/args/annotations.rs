@@ -52,8 +52,7 @@ pub(crate) struct EditArgs {
 
 impl EditArgs {
     pub(crate) fn into_change(self) -> AnnotationChange {
-        let mut change = AnnotationChange::default();
-        change.description = self.description;
+        let mut change = AnnotationChange { description: self.description, ..Default::default() };
         change.tags.extend(self.untag.into_iter().map(|key| (key, None)));
         change.tags.extend(self.tags.into_iter().map(|(key, value)| (key, Some(value))));
         change

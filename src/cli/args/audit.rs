@@ -40,17 +40,17 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     pub(crate) fn into_query(self) -> AuditQuery {
-        let mut query = AuditQuery::default();
-        query.since = self.since;
-        query.until = self.until;
-        query.owner = self.owner;
-        query.user = self.user;
-        query.action = self.action;
-        query.resource = self.resource;
-        query.outcome = self.outcome;
-        query.limit = Some(self.limit.into());
-        query.cursor = self.cursor;
-        query
+        AuditQuery {
+            since: self.since,
+            until: self.until,
+            owner: self.owner,
+            user: self.user,
+            action: self.action,
+            resource: self.resource,
+            outcome: self.outcome,
+            limit: Some(self.limit.into()),
+            cursor: self.cursor,
+        }
     }
 }
 

@@ -24,8 +24,7 @@ pub(crate) struct PageArgs {
 
 impl PageArgs {
     pub(crate) fn query(&self) -> NameQuery {
-        let mut query = NameQuery::default();
-        query.limit = Some(self.limit.into());
+        let mut query = NameQuery { limit: Some(self.limit.into()), ..Default::default() };
         query.cursor.clone_from(&self.cursor);
         query.stale = self.stale;
         query

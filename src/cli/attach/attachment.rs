@@ -52,6 +52,7 @@ struct Held {
 }
 
 /// The destination of one request.
+#[expect(clippy::large_enum_variant, reason = "a request has one, and only briefly")]
 pub(super) enum Route {
     Local(Local),
     Remote(Arc<Remote>),

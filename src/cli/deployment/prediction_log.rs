@@ -25,13 +25,14 @@ use crate::cli::{
 };
 
 pub(super) async fn read(session: &Session<'_>, args: PredictionLogArgs) -> Result<(), CliError> {
-    let mut query = PredictionLogQuery::default();
-    query.since = args.range.since;
-    query.until = args.range.until;
-    query.view = match args.view {
-        LogTable::Predictions => PredictionLogView::Predictions,
-        LogTable::Training => PredictionLogView::Training,
-        LogTable::Shadow => PredictionLogView::Shadow,
+    let query = PredictionLogQuery {
+        since: args.range.since,
+        until: args.range.until,
+        view: match args.view {
+            LogTable::Predictions => PredictionLogView::Predictions,
+            LogTable::Training => PredictionLogView::Training,
+            LogTable::Shadow => PredictionLogView::Shadow,
+        },
     };
     let Some(name) = args.dataset else {
         return download(

@@ -17,7 +17,7 @@ pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), 
         code.store(session).await?;
     }
     let code = code.map(|code| code.digest);
-    let new = NewRetraining { every, history, code, dry_run: print, ..NewRetraining::default() };
+    let new = NewRetraining { every, history, code, dry_run: print };
     let view = match off {
         true => session.client.stop_retraining(&name).await?,
         false => session.client.retrain(&name, &new).await?,

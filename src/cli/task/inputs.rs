@@ -108,8 +108,7 @@ async fn store_one(
 
 /// Returns the newest version of `name` if it has the content of the file at `path`.
 async fn unchanged_version(session: &Session<'_>, name: &str, path: &Path) -> Result<Option<u64>, CliError> {
-    let mut query = NameQuery::default();
-    query.limit = Some(1);
+    let query = NameQuery { limit: Some(1), ..Default::default() };
     let newest = match session.client.file_versions(name, &query).await.map_err(CliError::from) {
         Err(error) if error.is_not_found() => None,
         page => page?.items.pop(),

@@ -28,8 +28,7 @@ pub(super) struct DeploymentSample {
 impl DeploymentSample {
     /// Never fails, because the rest of the frame matters most when the ledger does not respond.
     pub(super) async fn fetch(client: &Client, timeout: Duration) -> Self {
-        let mut query = NameQuery::default();
-        query.limit = Some(1000);
+        let query = NameQuery { limit: Some(1000), ..Default::default() };
         let error = match tokio::time::timeout(timeout, client.deployments(&query)).await {
             Ok(Ok(page)) => {
                 let mut items = page.items;

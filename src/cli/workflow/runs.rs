@@ -30,11 +30,8 @@ pub(crate) async fn run(session: &Session<'_>, command: RunCommand) -> Result<()
     match command {
         RunCommand::Start(options) => super::start(session, options).await,
         RunCommand::Ls { workflow, state, limit, cursor } => {
-            let mut query = RunQuery::default();
-            query.workflow = workflow;
-            query.state = state.map(Into::into);
-            query.limit = Some(limit.into());
-            query.cursor = cursor;
+            let query =
+                RunQuery { workflow, state: state.map(Into::into), limit: Some(limit.into()), cursor };
             list(session, &query).await
         }
         RunCommand::Show { run, step: None } => {

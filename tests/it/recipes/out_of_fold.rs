@@ -33,8 +33,8 @@ pub(super) async fn with_table(workers: usize) -> TestCluster {
 }
 
 async fn download(cluster: &TestCluster, name: &str, target: &str) -> (Vec<Value>, Vec<Note>) {
-    let mut options = DownloadOptions::default();
-    options.keep = ["id", "weight", target].map(String::from).into();
+    let options =
+        DownloadOptions { keep: ["id", "weight", target].map(String::from).into(), ..Default::default() };
     let (body, notes) =
         cluster.client.download_training_predictions(name, "application/json", &options).await.unwrap();
     let rows: Vec<Value> =

@@ -17,10 +17,7 @@ use crate::{
 };
 
 fn pool(labels: &[&str], only_labeled: bool) -> BacklogQuery {
-    let mut pool = BacklogQuery::default();
-    pool.labels = labels.iter().map(|label| (*label).into()).collect();
-    pool.only_labeled = only_labeled;
-    pool
+    BacklogQuery { labels: labels.iter().map(|label| (*label).into()).collect(), only_labeled }
 }
 
 /// Waits until a pool's numbers of waiting units, running units and needed workers are `expected`.

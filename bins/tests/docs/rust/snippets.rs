@@ -1,5 +1,5 @@
 //! The Rust blocks of the README and the manual, with the names that they assume. These are the stable API.
-#![allow(dead_code, unused_variables, reason = "the blocks are compiled, and not run")]
+#![allow(dead_code, unused_variables, clippy::print_stdout, reason = "the blocks are compiled, and not run")]
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 

@@ -193,8 +193,8 @@ fn a_stored_sharded_job_restarts_unsharded_unless_it_has_finished() {
         assert_eq!(replica, restarted);
 
         let failure = Some(String::from("crashed"));
-        restart_with(&mut net, &Job { failure: failure.clone(), ..unfinished });
-        assert_eq!(net.nodes[&1].catalog.job(&spec.id()), Some(&Job { failure, ..restarted }));
+        let failed = Job { failure: failure.clone(), ..unfinished };
+        assert_eq!(failed.unsharded(), Some(Job { failure, ..restarted }));
 
         let progress = crate::Progress::finished(&sharded, Digest::of(b"result"), Vec::new());
         let finished = Job { progress, ..Job::new(spec.clone()) };

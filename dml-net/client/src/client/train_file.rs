@@ -71,8 +71,10 @@ impl Client {
         path: &Path,
         request: &TrainingRequest,
     ) -> Result<DatasetView, TrainFileError> {
-        let mut options = UploadOptions::default();
-        options.name = Some(request.dataset.clone()).filter(|name| !name.is_empty());
+        let mut options = UploadOptions {
+            name: Some(request.dataset.clone()).filter(|name| !name.is_empty()),
+            ..Default::default()
+        };
         options.read.set("target", &request.target).map_err(Error::Table)?;
         let mut retries = BusyRetries::default();
         loop {

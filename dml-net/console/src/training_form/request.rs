@@ -362,15 +362,17 @@ mod tests {
             ("positive", ""),
         ]);
         let request = training_request(&form, &COLUMNS).unwrap();
-        let mut expected = FitOptions::default();
-        expected.features = Some(vec!["day".into()]);
-        expected.effort = Some(Effort::Best);
-        expected.weight = Some("w".into());
-        expected.time = Some("day".into());
-        expected.gap = "8w".parse().ok();
-        expected.timezone = Some("Europe/Oslo".into());
-        expected.text = [" a".to_string(), "b".to_string()].into();
-        expected.threshold = Some(Threshold::Fixed(0.3));
+        let expected = FitOptions {
+            features: Some(vec!["day".into()]),
+            effort: Some(Effort::Best),
+            weight: Some("w".into()),
+            time: Some("day".into()),
+            gap: "8w".parse().ok(),
+            timezone: Some("Europe/Oslo".into()),
+            text: [" a".to_string(), "b".to_string()].into(),
+            threshold: Some(Threshold::Fixed(0.3)),
+            ..Default::default()
+        };
         assert_eq!((request.models, request.options), (Vec::new(), expected));
     }
 

@@ -229,9 +229,11 @@ async fn current(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Pro
 }
 
 async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
-    let mut report = QualityView::default();
-    report.computed_ms = now_ms() as u64;
-    report.period_ms = extent.period_ms as u64;
+    let mut report = QualityView {
+        computed_ms: now_ms() as u64,
+        period_ms: extent.period_ms as u64,
+        ..Default::default()
+    };
     add_part(log, LogPart::Predictions, extent, &mut report).await?;
     if extent.has_shadow {
         add_part(log, LogPart::Shadow, extent, &mut report).await?;

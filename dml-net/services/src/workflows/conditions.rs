@@ -251,8 +251,7 @@ mod tests {
         let trigger: QualityTrigger =
             serde_json::from_value(json!({"deployment": "d", "metric": "r2", "below": 0.8})).unwrap();
         let find = |outcomes: u64, value: f64| {
-            let mut version = PeriodQuality::default();
-            version.outcomes = outcomes;
+            let mut version = PeriodQuality { outcomes, ..Default::default() };
             version.metrics.insert("r2".into(), value);
             version.intervals.insert("r2".into(), [value - 0.05, value + 0.05]);
             on_quality(&trigger, "d@1", &version, "")

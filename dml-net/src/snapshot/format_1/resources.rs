@@ -204,7 +204,7 @@ impl Replay<'_> {
         let registered = format!("restored-{}", saved.id.short());
         for (number, (name, file)) in (1..).zip(saved.models.iter().rev()) {
             if found(self.client.model_version(&registered, &u64::to_string(&number)).await)?.is_none() {
-                let description = format!("{}/{name}", label(saved.name.as_ref(), saved.id)).into();
+                let description = format!("{}/{name}", label(saved.name.as_ref(), saved.id));
                 let new = literal!(NewModelVersion { description, ..NewModelVersion::default() });
                 self.client.register_file(&registered, &new, file.clone().open().await?).await?;
             }

@@ -27,8 +27,7 @@ fn admit(
     priority: i32,
     memory: u64,
 ) -> Result<UnitPermit, NotAdmitted> {
-    let mut class = JobClass::default();
-    class.priority = priority;
+    let mut class = JobClass { priority, ..Default::default() };
     class.requirements.memory = memory;
     table.admit(lease, Duration::from_secs(20), class)
 }
@@ -83,9 +82,7 @@ async fn a_stream_of_short_units_gets_no_more_than_its_share() {
 }
 
 fn start_as(table: &Arc<SlotTable>, owner: &str, root: &str, priority: i32) -> UnitPermit {
-    let mut class = JobClass::default();
-    class.owner = owner.into();
-    class.priority = priority;
+    let class = JobClass { owner: owner.into(), priority, ..Default::default() };
     table.admit(lease(root, 0), Duration::from_secs(20), class).unwrap()
 }
 

@@ -111,7 +111,7 @@ impl Step for SqlStep {
 /// Fails if a table has failed rows, which a query that drops their errors would turn into valid ones.
 fn reject_failed_rows(tables: &[(String, DatasetView)]) -> Result<(), StepError> {
     for (table, dataset) in tables {
-        let failed = failed_rows(&dataset);
+        let failed = failed_rows(dataset);
         if failed > 0 {
             let rows = counted(failed, "row");
             return Err(StepError::permanent(format!(

@@ -20,8 +20,7 @@ pub(super) async fn check_replacement(table: &str, context: &StepContext) -> Res
         other.summary.scheduled_ms > Some(scheduled_ms)
             && other.steps.get(context.step()).is_some_and(|step| step.status.state == StepState::Succeeded)
     };
-    let mut query = RunQuery::default();
-    query.workflow = Some(context.workflow().into());
+    let mut query = RunQuery { workflow: Some(context.workflow().into()), ..Default::default() };
     loop {
         let page = context.client().runs(&query).await?;
         if let Some(newer) = page.items.iter().find(is_newer) {

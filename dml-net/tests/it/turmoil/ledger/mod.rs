@@ -85,9 +85,7 @@ async fn read(client: &Client, name: &str, query: FileQuery) -> Result<(u64, Str
 }
 
 fn stale() -> FileQuery {
-    let mut query = FileQuery::default();
-    query.stale = true;
-    query
+    FileQuery { stale: true, ..Default::default() }
 }
 
 /// Trains a small model, and returns the training's ID.
