@@ -65,7 +65,10 @@ impl Case {
     }
 
     fn get(path: &str, statuses: &[u16]) -> Self {
-        let bytes = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        let origin = Origin::header(None);
+        let bytes = format!(
+            "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {origin}\r\n\r\n"
+        );
         Self::raw(format!("GET {path}"), bytes, statuses)
     }
 

@@ -11,11 +11,10 @@ use std::{
 /// The cycles that remain, each after the directory of its crate. They may only shrink.
 const KNOWN_CYCLES: &[&str] = &[
     "bins/program: onnx resources",
-    "dml-core/src: job lease ledger recipe record resources retention revocation stored study training workflow",
-    "dml-core/src: node stream",
+    "dml-core/src: job lease ledger recipe record retention revocation stored study training workflow",
     "dml-net/console/src: layout login navigation",
     "dml-net/console/src: leaderboard models trainings",
-    "dml-net/protocol/src: json ledger problem",
+    "dml-net/protocol/src: json problem",
     "dml-net/services/src: access audit cache cluster content context datasets deployments download \
      inference ledger lookup models pagination quotas registry trainings",
     "dml-net/sql/src: feature_set marker",

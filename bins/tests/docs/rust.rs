@@ -8,10 +8,10 @@ use super::{blocks, pages};
 /// The allocator comes from the program `dml`, because a test binary must keep its own.
 const COMPILED: [&str; 2] = [include_str!("rust/snippets.rs"), include_str!("../../dml.rs")];
 
-/// Removes the comments and all white space.
+/// Removes the comments, all white space, and the commas before a closing brace.
 fn normalized(code: &str) -> String {
     let lines = code.lines().map(|line| line.split_once(" // ").map_or(line, |(code, _)| code));
-    lines.flat_map(str::split_whitespace).collect()
+    String::from_iter(lines.flat_map(str::split_whitespace)).replace(",}", "}")
 }
 
 #[test]

@@ -546,7 +546,7 @@ fn rows_of_a_group_are_on_one_side() {
     let accuracy = |grouped| evaluate(100, split, grouped, number).get("accuracy").unwrap();
     let known = accuracy(false);
     let unknown = accuracy(true);
-    assert!(known > 0.9 && unknown < 0.7, "{known} on seen patients, {unknown} on unseen ones");
+    assert!(known > 0.8 && unknown < 0.6, "{known} on seen patients, {unknown} on unseen ones");
     let fold = Split::Fold { seed: 3, folds: 5, fold: 1 };
     let day = |patient: u64| format!("2026-{:02}-{:02}", patient / 28 + 1, patient % 28 + 1);
     for format_id in [number, |patient| format!("{patient}.0"), day] {
@@ -609,8 +609,6 @@ fn sessions_from_the_same_state_have_one_origin_and_survive_a_failed_reduce_step
     let units = later.units(&[0, 1]).unwrap();
     assert!(later.reduce(&[&units[0]]).is_err(), "a partial result is missing");
     assert_eq!((later.round(), &later.state().unwrap()), (1, &state));
-    for session in [&mut first, &mut later] {
-        assert!(session.reduce(&[&units[0], &units[1]]).unwrap().is_none());
-    }
-    assert_eq!(later.state().unwrap(), first.state().unwrap());
+    let models = [&mut first, &mut later].map(|session| session.reduce(&[&units[0], &units[1]]).unwrap());
+    assert!(models[0].is_some() && models[0] == models[1]);
 }

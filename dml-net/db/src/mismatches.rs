@@ -20,12 +20,12 @@ use dml_net_protocol::{
     routes::{DB_ONLY, ENROLLMENT, METRICS, REPLICATED},
 };
 use dml_net_transport::{
-    handshake::{self, Origin},
+    handshake::{self, HelloQuery, Origin},
     identity::Caller,
 };
 use tokio::time::Instant;
 
-use crate::{Db, audit::Unrecorded, membership::HelloQuery};
+use crate::{Db, audit::Unrecorded};
 
 /// The routes for monitoring systems and orchestrators, which speak no protocol.
 const MONITORING: [&str; 4] = ["/healthz", "/readyz", REPLICATED, METRICS];

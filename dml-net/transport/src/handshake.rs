@@ -12,7 +12,11 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use dml_core::{Digest, ErrorCode, id::ParseDigestError, member::Member};
+use dml_core::{
+    Digest, ErrorCode,
+    id::ParseDigestError,
+    member::{Member, NodeId},
+};
 use dml_net_protocol::{problem::Problem, routes::DB_ONLY};
 use http_body_util::{BodyExt, Limited};
 use serde::{Deserialize, Serialize};
@@ -132,6 +136,13 @@ impl<'a> Origin<'a> {
     }
 }
 
+/// The query of a handshake.
+#[derive(Debug, Deserialize)]
+pub struct HelloQuery {
+    /// The caller, if it is a db node.
+    pub from: Option<NodeId>,
+}
+
 /// A db node's handshake response. Every protocol version must keep these fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
@@ -236,7 +247,6 @@ pub async fn require_same_cluster(
 mod tests {
     use super::*;
     use axum::{Router, middleware, routing::get};
-    use dml_core::member::NodeId;
 
     #[tokio::test(start_paused = true)]
     async fn only_db_nodes_of_the_same_version_and_cluster_are_members() {

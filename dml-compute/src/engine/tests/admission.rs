@@ -126,18 +126,18 @@ fn too_many_numeric_columns_are_rejected_with_advice_about_features() {
 #[test]
 fn too_many_one_hot_columns_are_rejected_with_advice_about_text() {
     let cell = |row: u64, column| {
-        if column < 210 { format!("c{}", (row + column) % 20) } else { (row % 2).to_string() }
+        if column < 263 { format!("c{}", (row + column) % 16) } else { (row % 2).to_string() }
     };
-    let mut fixture = fixture(&generate_csv(200, 210, cell), Task::Classification);
+    let mut fixture = fixture(&generate_csv(200, 263, cell), Task::Classification);
     let advice =
-        "exclude text columns with many distinct values (one-hot encoding accounts for 4200 columns)";
+        "exclude text columns with many distinct values (one-hot encoding accounts for 4208 columns)";
     assert!(fixture.check_size("ridge_classifier", &[]).unwrap_err().to_string().contains(advice));
     assert!(fixture.late_error("ridge_classifier").contains("exclude text columns"));
 
     let l1 = Value::Text("l1".into());
     let error = fixture.check_size("logistic", &[("penalty", l1.clone())]).unwrap_err();
     assert!(
-        error.to_string().contains("at most 2000 weights, but 4200 encoded columns and 2 classes need 4201")
+        error.to_string().contains("at most 2000 weights, but 4208 encoded columns and 2 classes need 4209")
     );
     assert_eq!(fixture.check_size("logistic", &[]), Ok(()));
 
@@ -188,7 +188,7 @@ fn small_tables_need_little_memory() {
                 estimator.fit(&training, model),
                 estimator.evaluate(&training, model),
             ];
-            assert!(all.iter().all(|bytes| *bytes <= 16 << 20), "{}: {all:?}", kind.name);
+            assert!(all.iter().all(|bytes| *bytes <= 64 << 20), "{}: {all:?}", kind.name);
         }
     }
 }

@@ -49,18 +49,18 @@ fn tree_models_are_golden() {
 }
 
 const GOLDEN: [&str; 12] = [
-    "3517d33c7288f342",
-    "55bf5753891c17a4",
-    "6fc3c7a57a75b363",
-    "9318c19cdf96ce4b",
-    "5b0addbde6955821",
-    "f229f01988c8ffb5",
-    "60a9d745221fabfe",
-    "403790c5bfa8a05f",
-    "32ba1f4c5b3a21f2",
-    "be14aa72ac7ce892",
-    "a7485b9b869a91b1",
-    "e77f401f5ca92d9b",
+    "a97e9840cc6187cc",
+    "05aeea69670bd981",
+    "7d622ff445daf18c",
+    "4928081c05cea2c0",
+    "b6433cb0237f545b",
+    "9b90928820b2c02f",
+    "6a8f477030559be8",
+    "ecd597a874ee1140",
+    "7106534de3e72a4c",
+    "bb3bf2e2c66836e5",
+    "d1a3d05a01f4464a",
+    "287b21fad6ad2437",
 ];
 
 #[test]

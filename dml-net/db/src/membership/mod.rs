@@ -35,7 +35,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     discovery::{Discovered, Discovery},
-    handshake::{self, ClusterId, Hello},
+    handshake::{self, ClusterId, Hello, HelloQuery},
     identity::Caller,
     peer::Dialer,
 };
@@ -299,12 +299,6 @@ async fn receive(
     let message = DriverCommand::Event(Event::Datagram(datagram.into()));
     state.inbox()?.try_send(message).map_err(lost)?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Query parameters of a handshake. A db node identifies itself in `from`.
-#[derive(serde::Deserialize)]
-pub(super) struct HelloQuery {
-    pub(super) from: Option<NodeId>,
 }
 
 async fn hello(
