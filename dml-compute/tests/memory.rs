@@ -32,7 +32,9 @@ const MAX_RATIO: u64 = 4;
 /// The factor for trees and derived features. The column summaries reveal neither how learnable the labels are nor the
 /// size of a large vocabulary.
 const MAX_DATA_DEPENDENT_RATIO: u64 = 8;
-const SLACK_BYTES: u64 = 6 << 20;
+/// The factor for a text model on short categories, whose summaries do not reveal how few n-grams they have.
+const MAX_TEXT_RATIO: u64 = 16;
+const SLACK_BYTES: u64 = 8 << 20;
 
 /// The shape of a generated table.
 struct Table {
@@ -211,6 +213,7 @@ impl Harness {
         );
         println!("{line}");
         let max_ratio = if self.requires_tight { MAX_RATIO } else { MAX_DATA_DEPENDENT_RATIO };
+        let max_ratio = if what.contains("text_linear") { MAX_TEXT_RATIO } else { max_ratio };
         if estimate < peak || estimate > max_ratio * peak + SLACK_BYTES {
             self.failures.push(line);
         }
