@@ -22,7 +22,7 @@ use dml::{
     },
     net::{db, link::Link, worker},
     store::{MemoryStore, Store},
-    view::{NewModel, NewTraining},
+    view::{NewModel, TrainingRequest},
 };
 use futures_util::stream;
 use http_body_util::BodyExt;
@@ -104,14 +104,7 @@ async fn main() -> Result<(), BoxError> {
     clone_trainings(&small_store, &large_store, models)?;
     let large = Deployment::start(large_store)?;
     for n in 0..NODES {
-        let claim = Claim {
-            worker: format!("worker-{n}"),
-            slots: 1,
-            capacity: 1,
-            have: Vec::new(),
-            wait_ms: 0,
-            address: None,
-        };
+        let claim = Claim::new(format!("worker-{n}"), 1);
         large.link.ask(&Request::Claim(claim)).await?;
     }
     println!("{:40} {:>10} {:>22} {:>10}", "", "1 model", format!("{models} models"), "KiB");
@@ -134,8 +127,9 @@ async fn train(deployment: &Deployment) -> Result<(), BoxError> {
     let table = std::fs::read("data/penguins.csv")?;
     client.upload("penguins", "text/csv", stream::iter([Ok(table.into())])).await?;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
-    let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
-    client.watch(&training.id.to_string(), |_| ()).await?;
+    let training =
+        client.create_training(&TrainingRequest::new("penguins", "species").models(models)).await?;
+    client.watch_training(&training.id.to_string(), |_| ()).await?;
     running.abort();
     Ok(())
 }
@@ -160,8 +154,10 @@ fn clone_trainings(source: &MemoryStore, target: &MemoryStore, models: u64) -> R
         let mut variant = training.clone();
         variant.spec.seed = seed;
         let id = variant.spec.id();
-        let mut record = Record { body: Some(Body::Training(variant)), ..root.clone() };
-        record.names.0.values_mut().for_each(|at| *at += seed * 1000);
+        let mut record = Record::new(Body::Training(variant));
+        let created_ms = root.names.created_ms() + seed * 1000;
+        record.names.set_created_ms(created_ms);
+        root.names.all().for_each(|name| record.names.assign(name.into(), created_ms));
         all.push((id, Some(record.to_bytes())));
         for child in &records {
             let Some(job) = child.job() else { continue };

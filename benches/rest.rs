@@ -37,7 +37,7 @@ use dml::{
     cluster::Options,
     compute::table,
     net::transport::server::serve,
-    view::{NewModel, NewTraining},
+    view::{NewModel, TrainingRequest},
 };
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
@@ -98,8 +98,9 @@ async fn requests(cluster: &Cluster, dml: SocketAddr, missed: &mut MissedTargets
     let penguins = fs::read("data/penguins.csv")?;
     let dataset = client.upload("penguins", "text/csv", stream::iter([Ok(penguins.into())])).await?;
     let models = vec![NewModel { kind: "logistic".into(), ..NewModel::default() }];
-    let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
-    let training = client.watch(&training.id.to_string(), |_| ()).await?;
+    let training =
+        client.create_training(&TrainingRequest::new("penguins", "species").models(models)).await?;
+    let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
     let model = training.best.ok_or("no model finished training")?;
     let row = json!({ "rows": [{ "island": "Biscoe", "bill_length_mm": 50, "bill_depth_mm": 15, "sex": "male",
         "flipper_length_mm": 225, "body_mass_g": 5600, "year": 2008 }] });
@@ -169,7 +170,8 @@ async fn bodies(cluster: &Cluster, dml: SocketAddr) -> Result<(), BoxError> {
     for (name, rows) in [("many", MANY_ROWS), ("big", ROWS)] {
         client.upload(name, "text/csv", stream::iter([Ok(csv(0, rows, false).into())])).await?;
     }
-    let arrow = client.content("big").await?.collect().await?.to_bytes();
+    let arrow =
+        client.content("big", "application/vnd.apache.arrow.stream").await?.collect().await?.to_bytes();
     let down = async move || {
         let slices: Vec<Bytes> =
             (0..arrow.len()).step_by(1 << 20).map(|at| slice_at(&arrow, at, 1 << 20)).collect();

@@ -18,7 +18,7 @@ use dml_core::{
     node::{Request, Response},
 };
 use dml_net::{
-    transport::handshake::ClusterId,
+    transport::handshake::{ClusterId, Origin},
     view::{RoutingView, TrainingView},
 };
 
@@ -134,7 +134,7 @@ fn a_restarted_node_answers_its_first_request_as_a_member_of_the_cluster() {
             assert_eq!(ask(restarted, &find), Ok(Response::Found(id)));
         } else {
             let body = Body::Token(Token::new(&id.to_string(), Scope::Read, None));
-            let created = ask(restarted, &Request::Create { body, name: None });
+            let created = ask(restarted, &Request::create(body, None));
             assert!(matches!(created, Ok(Response::Created { replicas: 3, .. })), "{created:?}");
         }
         db_cluster.wait_for_membership();
@@ -407,7 +407,7 @@ fn malformed_internal_requests_are_rejected() {
     let view = upload(worker, 0, TIMEOUT).unwrap();
     let db = db_cluster.dbs[0];
     // `http::send` takes only a content type, so append the extra header to it.
-    let ours = format!("\r\ndml-cluster: {}", ClusterId::default());
+    let ours = format!("\r\ndml-cluster: {}", Origin::header(Some(ClusterId::default())));
     let post = |path: &str, content_type: &str, body: &[u8]| {
         http::send(db, "POST", path, &format!("{content_type}{ours}"), body, TIMEOUT).unwrap().0
     };

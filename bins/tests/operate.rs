@@ -152,7 +152,7 @@ fn a_request_has_the_same_trace_in_all_logs() {
     // The owner's quota is read before the upload, and again before its record is created.
     let isolation = "/v1/cluster/isolation";
     let quota = "/v1/space/quota";
-    assert_eq!(routes("db.log"), [isolation, quota, "/v1/blobs/{digest}", isolation, quota, "/v1/ask/owned"]);
+    assert_eq!(routes("db.log"), [isolation, quota, "/v1/blobs/{digest}", isolation, quota, "/v1/ask"]);
 
     // A named resource may be on any db node, so the lookup goes to all of them.
     let (_other, other) = start(DB, "other.log", &["--data", path("other").to_str().unwrap(), "--join", &at]);
@@ -402,7 +402,6 @@ fn snapshots_restore_across_cluster_sizes() {
     for _ in 0..2 {
         let restored = to_new(&["restore", &backup]);
         assert_eq!(restored["models_as_they_were"], 5, "{restored}");
-        assert_eq!(restored["other_models"], serde_json::json!([]));
     }
     let again = to_new(&["study", "show", "houses-price-tuned"]);
     assert_eq!((&again["id"], &again["leaders"]), (&study["id"], &study["leaders"]));

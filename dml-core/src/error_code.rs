@@ -69,7 +69,7 @@ error_codes! {
         IdempotencyKeyReused "idempotency-key-reused" [422] "The key was used with a different request. Use a new key."
         AmbiguousId "ambiguous-id" [409]
             "The ID prefix matches several resources, or the address several db nodes. Give more digits, or the ID."
-        TooManyNames "too-many-names" [409] "A db node that is not upgraded limits the resource's names, or one entry of its metadata exceeds 256 KiB."
+        TooManyNames "too-many-names" [409] "A name or one entry of the resource's metadata exceeds 256 KiB."
         BodyTooLarge "body-too-large" [413]
             "The body exceeds the route's limit, or expands beyond [its format's limit](../guides/data.md#limits)."
         ExplanationTooLarge "explanation-too-large" [413]
@@ -188,14 +188,13 @@ error_codes! {
             "`folds` must be from 2 to 100, and at most the number of rows or groups; effort `best` allows 20, and one named \
              model also 0. Or the fold column or the validation table is invalid, or conflicts with another option."
         BadRecipe "bad-recipe" [422]
-            "`recipe` is not from 1 to 5, a recipe is combined with a newer option, a study has an `effort`, `budget` is \
+            "A study has an `effort`, `budget` is \
              out of range or does not apply, a `monotone` constraint cannot be obeyed, or `params` has an invalid name that starts with `dml.`."
         BadWeight "bad-weight" [422]
             "The `weight` column does not exist, is the target, is not numeric, has missing or negative values or only \
              zeros, or an algorithm does not support weights."
         BadTime "bad-time" [422]
-            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number. \
-             Before recipe 4, also: `group` is set too."
+            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number."
         BadForecast "bad-forecast" [422]
             "An option of a forecast is invalid, the future values of its known covariates are incomplete, or the model \
              is no forecaster."
@@ -275,12 +274,6 @@ error_codes! {
         SlowNode "slow-node" [503]
             "The named db nodes did not store the write in time. It may still take effect. Retry, and check `dml cluster` \
              for a slow disk."
-        UpgradeIncomplete "upgrade-incomplete" [503]
-            "A db node runs a version without the ledger, or the request needs a [feature \
-             level](upgrade-steps.md#feature-level) that a node lacks. Finish the \
-             [upgrade](../operations/upgrade.md)."
-        ClientTooOld "client-too-old" [409]
-            "The ledger has items that this client would drop from a snapshot. Upgrade `dml`."
         LedgerConflict "ledger-conflict" [409]
             "The db nodes have two ledgers. [Keep one](ledger.md#recovery)."
         LedgerChanged "ledger-changed" [409]
@@ -332,7 +325,8 @@ error_codes! {
         TooManyRequests "too-many-requests" [422] "A batch contains too many requests."
         NotANode "not-a-node" [403] "An internal route was called by a client that is not a node."
         NotTheSender "not-the-sender" [403] "A message names a sender other than the authenticated node."
-        OtherCluster "other-cluster" [403] "The caller belongs to a different cluster."
+        OtherCluster "other-cluster" [403]
+            "The caller belongs to a different cluster, or runs another release and needs an [upgrade](../operations/upgrade.md)."
         NoKey "no-key" [409] "A certificate was requested from a db node that does not have the cluster key."
         BadCertificate "bad-certificate" [422]
             "A node requested a certificate with an invalid lifetime or too many names, or the renewal of one that is not \

@@ -52,7 +52,6 @@ extern crate alloc;
 
 #[doc(hidden)]
 pub mod capabilities;
-mod compat;
 mod coverage;
 pub mod dataset;
 mod deadline_map;
@@ -60,14 +59,12 @@ pub mod digest_summary;
 pub mod ensemble;
 #[doc(hidden)]
 pub mod error_code;
-mod fields;
 pub mod id;
 #[doc(hidden)]
 pub mod injected_bugs;
 pub mod job;
 pub mod lease;
 pub mod ledger;
-mod level;
 pub mod member;
 pub mod merge;
 mod metric;
@@ -103,7 +100,6 @@ pub mod token;
 pub mod training;
 pub mod workflow;
 
-pub use compat::root::*;
 pub use coverage::IntervalCoverage;
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};
@@ -111,7 +107,6 @@ pub use ensemble::{Bag, EnsembleSpec, Method};
 pub use error_code::ErrorCode;
 pub use id::Digest;
 pub use job::{Job, JobKind, JobSpec, Plan, Progress, Task, Work};
-pub use level::{Feature, FeatureLevel};
 pub use member::{KnownMember, Member, NodeId};
 pub use merge::Merge;
 pub use metric::Metric;

@@ -9,12 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    id::Digest,
-    job::Plan,
-    level::FeatureLevel,
-    record::{Body, Record},
-};
+use crate::id::Digest;
 
 /// The memory up to which a work unit counts as needing none. Each worker sets this much aside per slot.
 pub const NEGLIGIBLE_MEMORY: u64 = 16 << 20;
@@ -59,9 +54,6 @@ pub struct Requirements {
     pub slots: u32,
     /// The peak memory of a work unit, in bytes.
     pub memory: u64,
-    /// The feature level that the worker must have, if release 0.2.0 cannot run the job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub level: Option<FeatureLevel>,
     /// The disk cache that the worker must have, in bytes, if a work unit keeps its rows there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
@@ -70,17 +62,17 @@ pub struct Requirements {
 impl Default for Requirements {
     /// Returns the default class, which any worker can run.
     fn default() -> Self {
-        Self { labels: BTreeSet::new(), slots: 1, memory: 0, level: None, disk: None }
+        Self { labels: BTreeSet::new(), slots: 1, memory: 0, disk: None }
     }
 }
 
 impl Requirements {
-    /// Returns `true` for the default class. A worker of release 0.1.0 gets no other.
+    /// Returns `true` for the default class.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Returns `true` if the class needs only one slot, at any feature level.
+    /// Returns `true` if the class needs only one slot.
     pub(crate) fn is_minimal(&self) -> bool {
         self.labels.is_empty() && self.slots == 1 && self.memory == 0
     }
@@ -135,9 +127,6 @@ pub struct JobRequirements {
     /// The memory estimates by job role. A key also covers the roles one level below it: `fit/2` covers
     /// `fit/2/0`.
     estimates: BTreeMap<String, u64>,
-    /// The plans of the jobs that fit a worker only in shards, with keys like those of `estimates`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    sharded: BTreeMap<String, Plan>,
     /// The disk space of the jobs that fit a worker only with their rows on disk, with keys like those of `estimates`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     spilled: BTreeMap<String, u64>,
@@ -149,40 +138,12 @@ impl JobRequirements {
         Self { declared, ..Self::default() }
     }
 
-    /// Returns the stored requirements of a root record, with at least the feature level of its recipe and its owner.
-    pub fn of_record(root: &Record) -> Self {
-        let mut requirements = root.names.metadata().requirements();
-        let level = root.body.as_ref().map(Body::feature_level).and_then(FeatureLevel::stated);
-        let level = level.max(root.owner().map(|_| crate::Feature::Isolation.level()));
-        requirements.declared.level = requirements.declared.level.max(level);
-        requirements
-    }
-
     /// Records the estimated peak memory of the jobs with `role`.
     pub fn set_estimate(&mut self, role: &str, bytes: u64) {
         match round_memory(bytes) {
             0 => self.estimates.remove(role),
             rounded => self.estimates.insert(role.into(), rounded),
         };
-    }
-
-    /// Makes the jobs with `role` run under `plan` instead of their parent's plan. It applies from recipe 3 on, and must
-    /// not change their results.
-    #[doc(hidden)]
-    pub fn set_sharded_plan(&mut self, role: &str, plan: Plan) {
-        self.sharded.insert(role.into(), plan);
-    }
-
-    /// Returns the plan that replaces that of the job with `role`, if there is one.
-    #[doc(hidden)]
-    pub fn sharded_plan(&self, role: &str) -> Option<Plan> {
-        by_role(&self.sharded, role).filter(|plan| plan.has_shards() && plan.fold && plan.is_within_limits())
-    }
-
-    /// Returns `true` if any job has a sharded plan.
-    #[doc(hidden)]
-    pub fn has_sharded_plans(&self) -> bool {
-        !self.sharded.is_empty()
     }
 
     /// Gives the jobs that need more than `memory` their estimates from `spilling`, where those are lower. What they would
@@ -201,10 +162,10 @@ impl JobRequirements {
         self.spilled.values().copied().max().unwrap_or(0)
     }
 
-    /// Returns `true` if any job has a sharded plan or keeps its rows on disk, because it would exceed a worker's memory.
+    /// Returns `true` if any job keeps its rows on disk, because it would exceed a worker's memory.
     #[doc(hidden)]
     pub fn is_adapted_to_memory(&self) -> bool {
-        self.has_sharded_plans() || !self.spilled.is_empty()
+        !self.spilled.is_empty()
     }
 
     /// Returns the most memory that any job needs.
@@ -255,11 +216,6 @@ pub struct WorkerResources {
     pub free_memory: u64,
     /// The number of threads that a work unit can use.
     pub threads: u32,
-    /// The latest [recipe version](crate::recipe::VERSION) that it can run, or 0 if it does not state one.
-    pub recipe: u32,
-    /// Its feature level, if it states one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub level: Option<FeatureLevel>,
     /// The capacity of its disk cache, in bytes, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
@@ -274,7 +230,6 @@ impl WorkerResources {
         class.labels.is_subset(&self.labels)
             && class.slots <= self.slots
             && class.memory <= self.memory
-            && class.level <= self.level
             && class.disk <= self.disk
     }
 }
@@ -284,7 +239,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::record::{Metadata, Names};
+    use crate::record::{Annotation, Names};
 
     const MIB: u64 = 1 << 20;
 
@@ -309,13 +264,29 @@ mod tests {
             slots: 2,
             memory: 0,
             disk: None,
-            level: None,
         });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
-            names.assign(Metadata::requirements_name(requirements), at);
+            names.annotate(&Annotation::requirements(requirements), at);
             assert_eq!(names.metadata().requirements(), *requirements);
         }
         assert_eq!(names.latest(), None);
+    }
+
+    #[test]
+    fn the_sharded_plans_of_release_0_5_0_are_ignored() {
+        let stored =
+            r#"{"estimates":{"fit/0":67108864},"sharded":{"fit/0":{"rounds":9,"units":3,"fold":true}}}"#;
+        let requirements: JobRequirements = serde_json::from_str(stored).unwrap();
+        assert_eq!(requirements.of_job("fit/0/0").memory, 64 * MIB);
+    }
+
+    #[test]
+    fn the_feature_level_of_release_0_5_0_is_ignored() {
+        let stored = r#"{"declared":{"labels":["gpu"],"slots":1,"memory":0,"level":5}}"#;
+        let requirements: JobRequirements = serde_json::from_str(stored).unwrap();
+        let worker =
+            WorkerResources { labels: ["gpu".into()].into(), slots: 1, ..WorkerResources::default() };
+        assert!(worker.can_hold(&requirements.of_job("survey")));
     }
 
     proptest! {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_net::{protocol::format::is_name_char, view::DatasetDetails};
+use dml_net::{protocol::format::is_name_char, view::DatasetView};
 use serde_json::{Value, json};
 
 use crate::cli::{
@@ -14,10 +14,7 @@ use crate::cli::{
 };
 
 /// Imports a table, and returns the new dataset.
-pub(crate) async fn import(
-    session: &Session<'_>,
-    args: DatasetImportArgs,
-) -> Result<DatasetDetails, CliError> {
+pub(crate) async fn import(session: &Session<'_>, args: DatasetImportArgs) -> Result<DatasetView, CliError> {
     let arguments = json!({
         "name": args.name.clone().or_else(|| default_name(&args)),
         "connection": args.connection,
@@ -34,7 +31,7 @@ pub(crate) async fn import(
     let outputs =
         one_step::execute(session, "dataset-import", "import", arguments, params, &mut notes).await?;
     let id = outputs.get("dataset").and_then(Value::as_str).unwrap_or_default();
-    let mut dataset = session.client.get_dataset(id).await?;
+    let mut dataset = session.client.dataset(id).await?;
     // The step has the dataset's notes in other words, and also those on its source.
     notes.retain(|note| dataset.notes.iter().all(|known| known.code != note.code));
     notes.append(&mut dataset.notes);
@@ -60,7 +57,6 @@ pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Re
     let is_upsert = !args.upsert.is_empty();
     let has_partition = !partition.is_empty();
     let mode = if is_upsert { Some("upsert") } else { (args.replace || has_partition).then_some("replace") };
-    // Unused arguments are omitted, because an older worker rejects those that it does not know.
     let arguments = json!({
         "dataset": dataset.id,
         "connection": args.connection,
@@ -72,9 +68,9 @@ pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Re
         "mode": mode,
         "key": is_upsert.then_some(&args.upsert),
         "partition": has_partition.then_some(&partition),
-        "add_columns": args.add_columns.then_some(true),
-        "cascade": args.cascade.then_some(true),
-        "allow_rounding": args.allow_rounding.then_some(true),
+        "add_columns": args.add_columns,
+        "cascade": args.cascade,
+        "allow_rounding": args.allow_rounding,
     });
     let outputs = one_step::run(session, "dataset-export", "export", arguments, BTreeMap::new()).await?;
     let destination = match (&args.file, &args.table, outputs.get("url").and_then(Value::as_str)) {

@@ -72,7 +72,6 @@ pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Resul
     let types = BTreeMap::from_iter(options.query.result_types);
     let arguments = json!({
         "query": query,
-        // Older workers do not know this argument.
         "engine": is_duckdb.then_some("duckdb"),
         "tables": tables,
         "types": types,
@@ -143,7 +142,7 @@ pub(crate) async fn show_result(
     let id = dataset.id.to_string();
     if let Some(mut file) = file {
         let _spinner = progress::spinner(session.console, "writing the result".into());
-        let mut chunks = session.client.content_in(&id, file.format.media_type()).await?.into_data_stream();
+        let mut chunks = session.client.content(&id, file.format.media_type()).await?.into_data_stream();
         while let Some(chunk) = chunks.next().await {
             let chunk =
                 chunk.map_err(|error| CliError::failed(format!("the download was interrupted: {error}")))?;

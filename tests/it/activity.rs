@@ -2,17 +2,15 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use axum::{Router, http::StatusCode, routing::post};
 use dml::{
-    Client, ClientError, Cluster, Peer, Registry, Worker,
-    compute::Engine,
+    Client, ClientError, Cluster, Peer,
     core::node::{Claim, Request},
-    net::{cluster::Options, link::Link, worker},
-    view::{NewStudy, NodeUsage, Timeline, UnitOutcome},
+    net::{cluster::Options, link::Link},
+    view::{NodeUsage, StudyRequest, Timeline, UnitOutcome},
 };
 
 use crate::{
-    common::{cluster, fast_training, penguins, upload},
+    common::{cluster, edited, fast_training, penguins, upload},
     console::{Browser, link},
     console_names::assert_shows,
 };
@@ -81,11 +79,10 @@ async fn every_node_has_a_history_of_its_usage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_of_an_earlier_version_have_no_history() {
+async fn a_worker_that_reports_nothing_has_no_history() {
     let parts = cluster(1, 1);
     // A worker that claims work and never reports its activity.
-    let claim =
-        Claim { worker: "old".into(), slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
+    let claim = Claim { slots: 0, ..Claim::new("mute", 1) };
     Link::new([Peer::router(parts.db.router())]).ask(&Request::Claim(claim)).await.unwrap();
     eventually(async || (parts.client.usage(&[]).await.unwrap().len() == 2).then_some(())).await;
     let page = Browser(parts.api.clone()).get("/cluster").await.text;
@@ -94,16 +91,6 @@ async fn nodes_of_an_earlier_version_have_no_history() {
         (1, 2),
         "{page}"
     );
-
-    let old_db = Router::new().route("/v1/activity/{*rest}", post(async || StatusCode::NOT_FOUND));
-    let link = Link::new([Peer::router(old_db.fallback_service(parts.db.router()))]);
-    let api = Peer::router(
-        Worker::new(link, Engine::new(Registry::default()), worker::Options::default()).router(),
-    );
-    assert_eq!(Client::new([api.clone()]).usage(&[]).await.unwrap(), []);
-    let browser = Browser(api);
-    assert_shows(&browser.get("/cluster").await, &["No usage reported", "fully replicated"]);
-    assert_shows(&browser.get("/jobs").await, &["No jobs yet"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,11 +98,11 @@ async fn a_finished_job_keeps_its_timeline_after_its_worker_has_left() {
     let parts = cluster(1, 2);
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
-    let study = NewStudy { trials: Some(2), name: Some("search".into()), ..NewStudy::new("penguins", "sex") };
-    let study = client.tune(&study).await.unwrap().id.to_string();
+    let study = edited!(StudyRequest::new("penguins", "sex"), trials = Some(2), name = Some("search".into()));
+    let study = client.create_study(&study).await.unwrap().id.to_string();
     client.watch_study(&study, |_| ()).await.unwrap();
-    let training = client.train(&fast_training("penguins", "species")).await.unwrap();
-    client.watch("penguins-species", |_| ()).await.unwrap();
+    let training = client.create_training(&fast_training("penguins", "species")).await.unwrap();
+    client.watch_training("penguins-species", |_| ()).await.unwrap();
     let is_complete = |timeline: &Timeline| {
         let succeeded = |role| {
             timeline.spans.iter().any(|span| span.role == role && span.outcome == UnitOutcome::Succeeded)
@@ -169,7 +156,7 @@ async fn a_queued_job_links_to_an_empty_timeline() {
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
 
-    let id = client.train(&fast_training("penguins", "species")).await.unwrap().id;
+    let id = client.create_training(&fast_training("penguins", "species")).await.unwrap().id;
     let browser = Browser(parts.api.clone());
     assert_shows(&browser.get(&format!("/jobs/{id}")).await, &["queued", "No work units are on record"]);
     assert_shows(&browser.get("/jobs").await, &[&format!("href=\"jobs/{id}\">Timeline")]);

@@ -6,19 +6,19 @@ use axum::{Router, body::Body, http::HeaderValue, middleware::Next};
 use dml::{
     Client, Db, Peer, Registry, Worker,
     compute::Engine,
-    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Metadata},
+    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Annotation},
     net::{
         cluster::{Cluster, Options},
         link::Link,
         worker,
     },
-    view::{NameQuery, NewModel, NewModelVersion, NewTraining, TrainingView},
+    view::{NameQuery, NewModel, NewModelVersion, TrainingView},
 };
 use http_body_util::BodyExt;
-use hyper::{Request, StatusCode, header};
+use hyper::{Request, header};
 
 use crate::{
-    common::{cluster, penguins, training, upload},
+    common::{cluster, edited, penguins, training, upload},
     console::{Browser, Page, link},
 };
 
@@ -73,9 +73,9 @@ pub(crate) fn assert_hides(page: &Page, unexpected: &[&str]) {
 pub(crate) async fn train(client: &Client) -> TrainingView {
     upload(client, "penguins", penguins()).await;
     let models = vec![NewModel { kind: "logistic".into(), params: Default::default() }];
-    let new = NewTraining { name: Some("birds".into()), models, ..training("penguins", "species") };
-    let created = client.train(&new).await.unwrap();
-    client.watch(&created.id.to_string(), |_| {}).await.unwrap()
+    let new = edited!(training("penguins", "species").models(models), name = Some("birds".into()));
+    let created = client.create_training(&new).await.unwrap();
+    client.watch_training(&created.id.to_string(), |_| {}).await.unwrap()
 }
 
 /// Returns the first live update of a page.
@@ -247,7 +247,7 @@ async fn an_ensemble_is_registered_from_its_training() {
     let fitted = browser.send("POST", "/v1/ml-distributed/fit", "application/json", fit.into()).await;
     assert_eq!(fitted.status, 200, "{}", fitted.text);
     let page = browser.wait_for("/trainings/team", "Register this ensemble").await;
-    let id = parts.client.training("team").await.unwrap().id;
+    let id = parts.client.get_training("team").await.unwrap().id;
     assert_shows(&page, &[&format!("name=\"model\" value=\"{id}\"")]);
     let version = submit(&browser, "/registry", &format!("model={id}&name=team")).await;
     assert_shows(&version, &["ensemble (classification)", "accuracy"]);
@@ -257,10 +257,9 @@ async fn an_ensemble_is_registered_from_its_training() {
 /// Stores a token directly in the db node, and returns a peer that presents it.
 pub(crate) async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> Peer {
     let secret = format!("dml_{}", dml::Digest::of_value(&(owner, scope.name())));
-    for name in [Metadata::owner_name(owner), owner.into()] {
-        let body = Record::Token(Token::new(&secret, scope, None));
-        link.ask(&DbRequest::Create { body, name: Some(name) }).await.unwrap();
-    }
+    let body = Record::Token(Token::new(&secret, scope, None));
+    link.ask(&DbRequest::annotate(body.clone(), Annotation::Owner(owner.into()))).await.unwrap();
+    link.ask(&DbRequest::create(body, Some(owner.into()))).await.unwrap();
     api.clone().with_header(header::AUTHORIZATION, HeaderValue::try_from(format!("Bearer {secret}")).unwrap())
 }
 
@@ -382,22 +381,16 @@ async fn without_a_quorum_pages_are_stale_and_say_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_page_does_not_depend_on_the_ledger() {
     let db = Db::in_memory().unwrap();
-    for (is_silent, expected) in
-        [(false, "runs an earlier version"), (true, "no db node reported it in time")]
-    {
-        let without_ledger = move |request: Request<Body>, next: Next| async move {
-            if !request.uri().path().starts_with("/v1/ledger") {
-                return Ok(next.run(request).await);
-            }
-            if is_silent {
-                std::future::pending::<()>().await;
-            }
-            Err(StatusCode::NOT_FOUND)
-        };
-        let router: Router = db.router().layer(axum::middleware::from_fn(without_ledger));
-        let engine = Arc::new(Engine::new(Registry::default()));
-        let worker = Worker::new(Link::new([Peer::router(router)]), engine, worker::Options::default());
-        let page = Browser(Peer::router(worker.router())).wait_for("/cluster", expected).await;
-        assert_shows(&page, &["<small>db node, "]);
-    }
+    let without_ledger = async |request: Request<Body>, next: Next| {
+        if request.uri().path().starts_with("/v1/ledger") {
+            std::future::pending::<()>().await;
+        }
+        next.run(request).await
+    };
+    let router: Router = db.router().layer(axum::middleware::from_fn(without_ledger));
+    let engine = Arc::new(Engine::new(Registry::default()));
+    let worker = Worker::new(Link::new([Peer::router(router)]), engine, worker::Options::default());
+    let page =
+        Browser(Peer::router(worker.router())).wait_for("/cluster", "no db node reported it in time").await;
+    assert_shows(&page, &["<small>db node, "]);
 }

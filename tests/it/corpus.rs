@@ -19,14 +19,14 @@ use dml::{
         search::{History, Trial},
         table::{Limits, ParquetWriter, read_rows},
     },
-    core::node::{Envelope, Event, Request},
+    core::node::{Authority, Envelope, Event, Request},
     core::swim::{self, Swim},
     core::{Digest, Params, Task, Value},
     net::transport::{
         handshake::ClusterId,
         identity::{ClusterKey, JoinToken, Principal},
     },
-    view::{NewModel, NewTraining, Role},
+    view::{NewModel, Role, TrainingRequest},
 };
 use entries::{drive, member, node_with_peer};
 use flate2::write::GzEncoder;
@@ -199,7 +199,8 @@ fn message_batches() -> Vec<Vec<u8>> {
     let mut sent = Vec::new();
     for (ticket, file) in (1..).zip(files) {
         let request: Request = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
-        let mut envelopes = drive(&mut two, Event::Request { ticket, request, time_ms: 7 });
+        let mut envelopes =
+            drive(&mut two, Event::Request { ticket, request, authority: Authority::Cluster, time_ms: 7 });
         for _ in 0..8 {
             let (to_one, to_two): (Vec<Envelope>, Vec<Envelope>) =
                 envelopes.into_iter().partition(|envelope| envelope.to == member(1).id);
@@ -311,9 +312,9 @@ async fn snapshots() {
     let cluster = cluster(1, 1);
     let dataset = upload(&cluster.client, "t", penguins()).await;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
-    let training = NewTraining { models, ..NewTraining::new("t", "species") };
-    let training = cluster.client.train(&training).await.unwrap();
-    let training = cluster.client.watch(&training.id.to_string(), |_| ()).await.unwrap();
+    let training = TrainingRequest::new("t", "species").models(models);
+    let training = cluster.client.create_training(&training).await.unwrap();
+    let training = cluster.client.watch_training(&training.id.to_string(), |_| ()).await.unwrap();
     let seeds = vec![serde_json::to_vec(&dataset).unwrap(), serde_json::to_vec(&training).unwrap()];
     fuzz_seeds("snapshot", seeds, entries::snapshot);
 }

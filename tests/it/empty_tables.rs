@@ -37,7 +37,7 @@ pub(crate) async fn store(client: &Client, name: &str, file: Vec<u8>) -> Result<
 }
 
 async fn download(client: &Client, name: &str, format: OutputFormat) -> Vec<u8> {
-    to_bytes(client.content_in(name, format.media_type()).await.unwrap(), usize::MAX).await.unwrap().into()
+    to_bytes(client.content(name, format.media_type()).await.unwrap(), usize::MAX).await.unwrap().into()
 }
 
 fn schema(dataset: &DatasetView) -> Vec<String> {
@@ -160,7 +160,7 @@ async fn an_empty_file_never_takes_a_name_silently() {
 
     for (name, warns) in [("new", false), ("orders", true)] {
         store(&client, name, file.clone()).await.unwrap();
-        let notes = client.get_dataset(name).await.unwrap().notes;
+        let notes = client.dataset(name).await.unwrap().notes;
         assert_eq!(
             notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"),
             warns,

@@ -37,20 +37,12 @@ async fn train(cluster: &TestCluster, name: &str, target: &str, models: Vec<NewM
     request.models = models;
     request.options = options;
     let created = cluster.client.create_training(&request).await.unwrap();
-    let finished = cluster.client.watch(&created.id.to_string(), |_| {}).await.unwrap();
+    let finished = cluster.client.watch_training(&created.id.to_string(), |_| {}).await.unwrap();
     assert!(finished.models.iter().all(|model| model.error.is_none()), "{:?}", finished.models);
 }
 
 fn effort(effort: Effort) -> FitOptions {
-    let mut options = FitOptions::default();
-    options.effort = Some(effort);
-    options
-}
-
-fn first_recipe() -> FitOptions {
-    let mut options = FitOptions::default();
-    options.recipe = Some(1);
-    options
+    FitOptions { effort: Some(effort), ..Default::default() }
 }
 
 fn fast() -> FitOptions {
@@ -137,7 +129,8 @@ async fn contributions_add_up_for_single_models_and_their_ensembles() {
         let mut members = Vec::new();
         for (new, scale) in &models {
             let name = format!("{target}/{}", new.kind);
-            let plain = cluster.client.predict_rows(&name, &rows).await.unwrap().predictions;
+            let plain =
+                cluster.client.predict_online(&name, &rows, &Default::default()).await.unwrap().predictions;
             let explained = cluster.client.predict_online(&name, &rows, &options(true, None, None)).await;
             for (plain, explained) in plain.iter().zip(&explained.unwrap().predictions) {
                 assert!(plain.iter().all(|(column, value)| explained[column] == *value), "{name}");
@@ -215,11 +208,11 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
     let client = &cluster.client;
     train(&cluster, "sex", "sex", vec![model("logistic")], fast()).await;
     let rows = rows(&cluster, "sex").await;
-    let plain = client.predict_rows("sex", &rows).await.unwrap().predictions;
+    let plain = client.predict_online("sex", &rows, &Default::default()).await.unwrap().predictions;
     // The rarer class is the positive one by default.
     for (positive, class) in [(None, "female"), (Some("male"), "male")] {
         let moved = client.predict_online("sex", &rows, &options(true, Some(0.05), positive)).await;
-        let moved = moved.unwrap().view.predictions;
+        let moved = moved.unwrap().predictions;
         let column = format!("probability_{class}");
         for (plain, moved) in plain.iter().zip(&moved) {
             assert_eq!(moved[&column], plain[&column]);
@@ -250,14 +243,13 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
 async fn unsupported_requests_say_what_to_do() {
     let cluster = penguin_cluster().await;
     train(&cluster, "new", "species", vec![model("logistic"), model("bernoulli_nb")], fast()).await;
-    train(&cluster, "old", "sex", vec![model("decision_tree")], first_recipe()).await;
+    train(&cluster, "binary", "sex", vec![model("decision_tree")], fast()).await;
     let empty = |count| RowsToPredict { rows: vec![only_a_year(); count] };
     let predict = async |model: &str, count: usize, options: PredictOptions| {
         let predicted = cluster.client.predict_online(model, &empty(count), &options).await;
         predicted.map(|predicted| predicted.predictions.len())
     };
     let explain = || options(true, None, None);
-    assert_problem(predict("old", 1, explain()).await, 422, "not-explainable", "train it again");
     assert_problem(predict("new/bernoulli_nb", 1, explain()).await, 422, "not-explainable", "bernoulli_nb");
     assert_problem(
         predict("new/logistic", 10_001, explain()).await,
@@ -273,12 +265,12 @@ async fn unsupported_requests_say_what_to_do() {
         "two classes",
     );
     assert_problem(
-        predict("old", 1, options(false, Some(0.5), Some("x"))).await,
+        predict("binary", 1, options(false, Some(0.5), Some("x"))).await,
         422,
         "bad-threshold",
         "'male'",
     );
-    assert_eq!(predict("old", 1, options(false, Some(0.5), None)).await.unwrap(), 1);
+    assert_eq!(predict("binary", 1, options(false, Some(0.5), None)).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

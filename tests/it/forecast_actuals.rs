@@ -183,8 +183,7 @@ async fn retrain_on(client: &Client, rows: String) -> RunView {
 #[tokio::test(flavor = "multi_thread")]
 async fn retraining_deploys_neither_a_partial_history_nor_a_model_that_fails_its_checks() {
     let (_cluster, client) = with_zeros().await;
-    let mut new = NewRetraining::default();
-    new.history = Some("a\"b".into());
+    let new = NewRetraining { history: Some("a\"b".into()), ..Default::default() };
     assert!(client.retrain("d", &new).await.unwrap_err().to_string().contains("must name a versioned file"));
     let applied = client.retrain("d", &NewRetraining::default()).await.unwrap();
     assert_eq!(applied.history.as_deref(), Some("d-history"));
@@ -217,9 +216,8 @@ fn orders(months: std::ops::Range<u64>) -> String {
 }
 
 /// Trains on the dataset `sales`, and returns the training's ID.
-async fn train(client: &Client, options: ForecastOptions, recipe: Option<u32>) -> String {
-    let mut request = TrainingRequest::new("sales", "units").time("month").forecast(options);
-    request.options.recipe = recipe;
+async fn train(client: &Client, options: ForecastOptions) -> String {
+    let request = TrainingRequest::new("sales", "units").time("month").forecast(options);
     let training = client.create_training(&request).await.unwrap();
     finish(client, &training).await;
     training.id.to_string()
@@ -233,7 +231,7 @@ async fn late_rows_do_not_replace_the_periods_that_were_scored() {
     let mut options = ForecastOptions::new(6).series(["shop"]);
     options.aggregate = Some(Aggregate::Sum);
     options.frequency = Some(Frequency::Monthly);
-    deploy(client, &train(client, options, None).await, json!({})).await;
+    deploy(client, &train(client, options).await, json!({})).await;
     assert_eq!(add(client, &orders(60..63)).await.unwrap().outcomes, 9);
     let before = quality(client).await.steps.unwrap();
 
@@ -248,28 +246,11 @@ async fn late_rows_do_not_replace_the_periods_that_were_scored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forecaster_of_recipe_4_is_not_retrained() {
-    let cluster = cluster(1, 1);
-    let client = &cluster.client;
-    upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
-    deploy(client, &train(client, ForecastOptions::new(3).series(["shop"]), Some(4)).await, json!({})).await;
-    let mut query = OutcomesQuery::default();
-    query.require_history = true;
-    let table = format!("{HEADER}{}", history(0..61));
-    for refusal in [
-        client.retrain("d", &NewRetraining::default()).await.unwrap_err(),
-        client.add_outcomes("d", &query, table.into()).await.unwrap_err(),
-    ] {
-        assert!(refusal.to_string().contains("train it again with the current recipe"), "{refusal}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
-    let training = train(client, ForecastOptions::new(3).series(["shop"]), None).await;
+    let training = train(client, ForecastOptions::new(3).series(["shop"])).await;
     deploy(client, &training, json!({"log_predictions": true, "id_column": "id"})).await;
     let mut query = OutcomesQuery::default();
     query.require_history = true;
@@ -290,7 +271,7 @@ async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trial_on_actual_values_ends_and_warns_of_the_guards_that_it_ignores() {
     let (_cluster, client) = with_zeros().await;
-    let shadow = train(&client, ForecastOptions::new(6).series(["shop"]), None).await;
+    let shadow = train(&client, ForecastOptions::new(6).series(["shop"])).await;
     deploy(&client, &shadow, json!({"shadow": true})).await;
     // A single step gives no interval.
     add(&client, &history(0..61)).await.unwrap();
@@ -324,9 +305,9 @@ async fn a_new_deployment_does_not_inherit_scores_that_a_removal_left_behind() {
     let router = cluster.db.router().layer(from_fn(|request: Request, next: Next| async move {
         let (head, body) = request.into_parts();
         let body = to_bytes(body, usize::MAX).await.unwrap();
-        let sent = serde_json::from_slice::<node::Extended<node::Request>>(&body);
-        if sent.is_ok_and(|sent| matches!(sent.value, node::Request::Delete { .. })) {
-            return Json(node::Extended::from(node::Response::Done)).into_response();
+        let sent = serde_json::from_slice::<node::Call>(&body);
+        if sent.is_ok_and(|sent| matches!(sent.request, node::Request::Delete { .. })) {
+            return Json(node::Response::Done).into_response();
         }
         next.run(Request::from_parts(head, body.into())).await
     }));

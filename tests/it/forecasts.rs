@@ -1,4 +1,4 @@
-//! Forecasters on a cluster: reproducibility, outdated workers, the console and the prediction log.
+//! Forecasters on a cluster: reproducibility, the console and the prediction log.
 
 use std::sync::{
     Arc,
@@ -14,25 +14,25 @@ use dml::{
     Client, Digest, Peer, Registry, TrainingRequest, Worker,
     compute::Engine,
     core::{
-        FeatureLevel, ForecastOptions, WorkerResources,
-        node::{Claim, Extended, Request, Response},
+        ForecastOptions,
+        node::{Request, Response},
         rng,
         training::State,
     },
     net::{link::Link, worker::Options},
-    view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingDetails},
+    view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingView},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    common::{TestCluster, cluster, counter, upload},
+    common::{cluster, counter, upload},
     console::Browser,
     deployments::{WAIT, until},
     files::call,
 };
 
 /// Uploads five years of monthly sales in two shops, and starts a forecast of the first quarter of 2025.
-pub(crate) async fn start(client: &Client) -> TrainingDetails {
+pub(crate) async fn start(client: &Client) -> TrainingView {
     let mut csv = "shop,month,units\n".to_string();
     for (seed, shop) in [(1, "north"), (2, "<blink>south")] {
         for step in 0..60 {
@@ -47,14 +47,14 @@ pub(crate) async fn start(client: &Client) -> TrainingDetails {
 }
 
 /// Waits until a training has succeeded, and returns the digest of its model's file.
-pub(crate) async fn finish(client: &Client, training: &TrainingDetails) -> Digest {
+pub(crate) async fn finish(client: &Client, training: &TrainingView) -> Digest {
     let done = client.watch_training(&training.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(done.state, State::Succeeded, "{done:#?}");
     done.models[0].digest.unwrap()
 }
 
 /// Like [`finish`], and also returns the forecasts as CSV.
-pub(crate) async fn results(client: &Client, training: &TrainingDetails) -> (Digest, Bytes) {
+pub(crate) async fn results(client: &Client, training: &TrainingView) -> (Digest, Bytes) {
     let digest = finish(client, training).await;
     let model = training.models[0].id.to_string();
     let (rows, _) = client.forecast(&model, &ForecastQuery::default(), "text/csv").await.unwrap();
@@ -106,56 +106,16 @@ async fn the_units_of_a_divided_forecast_give_one_result_on_any_workers() {
     let line = |row: u64| format!("{},{},{}\n", row / 16, row % 16, row / 16 + rng::below(1, row, 20));
     let csv = "shop,step,units\n".to_string() + &String::from_iter((0..4000).map(line));
     let mut found = Vec::new();
-    for (workers, recipe, units) in [(1, 4, 1), (1, 5, 2), (3, 5, 2)] {
+    for workers in [1, 3] {
         let cluster = cluster(workers, 1);
         upload(&cluster.client, "sales", csv.clone().into()).await;
         let options = ForecastOptions::new(1).series(["shop"]);
-        let mut request = TrainingRequest::new("sales", "units").time("step").forecast(options);
-        request.options.recipe = Some(recipe);
+        let request = TrainingRequest::new("sales", "units").time("step").forecast(options);
         let training = cluster.client.create_training(&request).await.unwrap();
-        assert_eq!(training.models[0].units, units);
+        assert_eq!(training.models[0].units, 2);
         found.push(results(&cluster.client, &training).await);
     }
-    assert_eq!(found[1], found[2]);
-}
-
-/// Claims work as an idle worker of this feature level, and returns the number of work units that it gets.
-async fn claim(cluster: &TestCluster, level: u32, wait_ms: u64) -> usize {
-    let worker = format!("level-{level}");
-    let claim = Claim { worker, slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
-    let mut resources = WorkerResources::default();
-    resources.slots = 1;
-    resources.memory = 1 << 40;
-    resources.free_memory = 1 << 40;
-    resources.recipe = level;
-    resources.level = Some(FeatureLevel::new(level));
-    let mut request = Extended::from(Request::Claim(claim));
-    request.extension.resources = Some(resources);
-    let response = Link::new([Peer::router(cluster.db.router())]).ask_extended(&request).await.unwrap();
-    let Response::Work(work) = response.value else { panic!() };
-    work.len()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_outdated_worker_gets_no_work_of_a_forecast_and_prevents_a_new_one() {
-    let cluster = cluster(0, 1);
-    let id = start(&cluster.client).await.id.to_string();
-    assert_eq!(claim(&cluster, 3, 0).await, 0);
-    let body =
-        json!({"dataset": "sales", "target": "units", "time": "month", "series": ["shop"], "horizon": 2});
-    let headers = [("content-type", "application/json")];
-    let refused = call(&cluster.api, "POST", "/v1/trainings", &headers, &body.to_string()).await;
-    let problem: Value = serde_json::from_slice(refused.body()).unwrap();
-    assert_eq!(problem["code"], "upgrade-incomplete", "{problem}");
-    assert!(problem["detail"].as_str().unwrap().contains("worker level-3"), "{problem}");
-    assert_eq!(claim(&cluster, 5, 60_000).await, 1, "only the level keeps the work from the other worker");
-
-    cluster.work();
-    let state = until("the training has ended", async || {
-        assert_eq!(claim(&cluster, 3, 200).await, 0);
-        Some(cluster.client.training(&id).await.unwrap().state).filter(|state| state.is_final())
-    });
-    assert_eq!(state.await, State::Succeeded);
+    assert_eq!(found[0], found[1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use dml::{
     Client,
     net::transport::{
-        handshake::{CLUSTER, ClusterId},
+        handshake::{CLUSTER, ClusterId, Origin},
         server::{Limits, Server},
     },
     view::Paging,
@@ -53,7 +53,7 @@ impl Case {
         let body = body.as_ref();
         let head = format!(
             "{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
-            ClusterId::default(),
+            Origin::header(Some(ClusterId::default())),
             body.len()
         );
         let shown: String = String::from_utf8_lossy(body).chars().take(80).collect();
@@ -65,7 +65,10 @@ impl Case {
     }
 
     fn get(path: &str, statuses: &[u16]) -> Self {
-        let bytes = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        let origin = Origin::header(None);
+        let bytes = format!(
+            "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {origin}\r\n\r\n"
+        );
         Self::raw(format!("GET {path}"), bytes, statuses)
     }
 

@@ -1,7 +1,6 @@
 //! Checks that the top-level modules of each crate import each other in one direction only, by reading the sources.
 //!
-//! Tests are exempt, and so is `compat`, whose deprecated names belong to every module. This file needs only `std`, so
-//! `rustc --test` can build it.
+//! Tests are exempt. This file needs only `std`, so `rustc --test` can build it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,11 +11,10 @@ use std::{
 /// The cycles that remain, each after the directory of its crate. They may only shrink.
 const KNOWN_CYCLES: &[&str] = &[
     "bins/program: onnx resources",
-    "dml-core/src: job lease ledger recipe record resources retention revocation stored study training workflow",
-    "dml-core/src: node stream",
+    "dml-core/src: job lease ledger recipe record retention revocation stored study training workflow",
     "dml-net/console/src: layout login navigation",
     "dml-net/console/src: leaderboard models trainings",
-    "dml-net/protocol/src: json ledger problem",
+    "dml-net/protocol/src: json problem",
     "dml-net/services/src: access audit cache cluster content context datasets deployments download \
      inference ledger lookup models pagination quotas registry trainings",
     "dml-net/sql/src: feature_set marker",
@@ -189,7 +187,7 @@ fn resolved_imports(sources: &Sources) -> Vec<(&ModulePath, Import)> {
 fn cycles(sources: &Sources) -> BTreeSet<String> {
     let mut edges: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (module, import) in resolved_imports(sources) {
-        let target = import.path.into_iter().next().filter(|target| target != "compat");
+        let target = import.path.into_iter().next();
         edges.entry(module[0].clone()).or_default().extend(target);
     }
     let mut reachable = BTreeMap::new();

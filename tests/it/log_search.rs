@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Router, body::Body, routing::get};
+use axum::{Router, body::Body};
 use dml::{
     compute::{Engine, Registry},
     net::{
-        Client, ClientError, Db, Peer, Problem, Worker,
+        Client, ClientError, Db, Peer, Worker,
         link::Link,
         telemetry::{
             log_search::LogQuery,
@@ -36,12 +36,8 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
         .unwrap();
     let other = worker("other", [db.router()]);
     tokio::spawn(async move { other.run().await });
-    // The first db node and the first worker stand for an older version, which lacks the routes.
-    let old_worker = Router::new()
-        .route("/healthz", get("alive"))
-        .fallback(async || Problem::not_found("there is no such route"));
-    let entry = worker("entry", [Router::new(), db.router()]);
-    let client = Client::new([old_worker, entry.router()].map(Peer::router));
+    let entry = worker("entry", [db.router()]);
+    let client = Client::new([Peer::router(entry.router())]);
     let search = async {
         loop {
             let results = client.search_logs(&LogQuery::default()).await.unwrap();
@@ -58,20 +54,19 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
     let other = results.nodes.iter().find(|node| node.node == "other").unwrap();
     assert!(!other.responded && other.warning.as_ref().unwrap().contains("no address"), "{other:?}");
 
-    let mut query = LogQuery::default();
-    query.cursor = Some("nonsense".into());
+    let query = LogQuery { cursor: Some("nonsense".into()), ..Default::default() };
     let Err(ClientError::Problem(problem)) = client.search_logs(&query).await else { panic!() };
     assert_eq!(problem.code, "bad-cursor");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_capable_db_node_the_console_shows_the_workers_own_lines() {
-    let peer = Peer::router(worker("lonely", [Router::new()]).router());
+async fn without_a_db_node_the_console_shows_the_workers_own_lines() {
+    let peer = Peer::router(worker("lonely", []).router());
     let searched = Client::new([peer.clone()]).search_logs(&LogQuery::default()).await;
     let Err(ClientError::Problem(problem)) = searched else { panic!() };
-    assert!(problem.status == 503 && problem.detail.contains("upgrade"), "{problem:?}");
+    assert!(problem.status == 503 && problem.detail.contains("no db node"), "{problem:?}");
     let response = peer.call(hyper::Request::get("/logs").body(Body::empty()).unwrap()).await.unwrap();
     let page = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
     let page = String::from_utf8_lossy(&page);
-    assert!(page.contains("upgrade") && page.contains("lonely"), "{page}");
+    assert!(page.contains("no db node") && page.contains("lonely"), "{page}");
 }

@@ -3,8 +3,8 @@
 use dml::{
     Client,
     view::{
-        ComparisonVerdict, NewLogDataset, NewModel, NewModelVersion, NewTraining, NewWorkflow, Note,
-        OutcomesQuery, PredictionLogView, QualityView, RunQuery, RunState, TriggerPhase, VersionComparison,
+        ComparisonVerdict, NewLogDataset, NewModel, NewModelVersion, NewWorkflow, Note, OutcomesQuery,
+        PredictionLogView, QualityView, RunQuery, RunState, TriggerPhase, VersionComparison,
     },
 };
 use serde_json::{Value, json};
@@ -56,8 +56,8 @@ impl Setup {
         upload(self.client(), "t", table.into()).await;
         let models = vec![NewModel::new("logistic")];
         let id =
-            self.client().train(&NewTraining { models, ..training("t", "y") }).await.unwrap().id.to_string();
-        self.client().watch(&id, |_| ()).await.unwrap();
+            self.client().create_training(&training("t", "y").models(models)).await.unwrap().id.to_string();
+        self.client().watch_training(&id, |_| ()).await.unwrap();
         self.client().register("m", &NewModelVersion::new(id)).await.unwrap();
     }
 
@@ -253,8 +253,7 @@ async fn a_trigger_says_why_it_waits_and_fires_again_after_a_rejected_challenger
     let s = Setup::new().await;
     let client = s.client();
     s.register(10, |row| (row % 2).to_string()).await;
-    let mut query = RunQuery::default();
-    query.workflow = Some("w".into());
+    let query = RunQuery { workflow: Some("w".into()), ..Default::default() };
     let expect = async |runs: usize, phase: TriggerPhase, reason: &str| {
         let state = until("the trigger is in its phase", async || {
             let found = client.runs(&query).await.unwrap().items;

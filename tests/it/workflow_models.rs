@@ -88,6 +88,22 @@ async fn version_count(client: &Client, name: &str) -> usize {
 }
 
 #[tokio::test]
+async fn a_step_that_names_a_recipe_trains_with_the_current_one() {
+    let (_cluster, client) = with_tables().await;
+    let fit = "dataset = 'customers', target = 'churn', models = [{ kind = 'logistic' }], recipe = 2";
+    let source = format!(
+        "name = 'old'\n[steps.fit]\ntrain = {{ {fit} }}\n[steps.search]\ntune = {{ {fit}, trials = 2 }}"
+    );
+    let run = succeed(&client, &source).await;
+    for step in ["fit", "search"] {
+        assert_eq!(client.get_training(&text(&run, step, "training")).await.unwrap().recipe, 5);
+        assert!(
+            run.steps[step].status.notes.iter().any(|note| note.warning && note.code == "recipe-ignored")
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_time_limited_step_states_the_budget_that_reproduces_it() {
     let (_cluster, client) = with_tables().await;
     let fit = "dataset = 'customers', target = 'churn', validation = { holdout = 0.2 }, budget = 0.02";
@@ -146,14 +162,14 @@ async fn a_tuned_model_is_evaluated_registered_and_followed_through_an_alias() {
     for number in 1..=2 {
         let run = succeed(&client, source).await;
         assert_eq!(outputs(&run, "search")["params"]["alpha"], 0.1);
-        let report = client.evaluate(&text(&run, "search", "model"), "houses").await.unwrap();
+        let report = client.evaluate(&text(&run, "search", "model"), "houses").await.unwrap().0;
         assert_eq!(outputs(&run, "score")["metrics"], json!(report.values));
         let version = client.model_version("price", "champion").await.unwrap();
         assert_eq!((version.version, version.description.as_str()), (number, "Tuned"));
         assert_eq!(version.tags["rows"], "546 rows");
         assert_eq!(text(&run, "serve", "model"), format!("price@{number}"));
     }
-    assert_eq!(client.training("price.search").await.unwrap().features, ["lotsize", "bedrooms"]);
+    assert_eq!(client.get_training("price.search").await.unwrap().features, ["lotsize", "bedrooms"]);
     let deployment = client.deployment("web", Default::default()).await.unwrap();
     assert_eq!(
         (deployment.serving.unwrap(), deployment.follows.unwrap()),

@@ -8,6 +8,7 @@ use dml_core::{Params, Plan, Recipe, Task, Value, sort::SharedSort};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
+pub use crate::interface::algorithm_error::AlgorithmError;
 #[doc(hidden)]
 pub use crate::interface::algorithm_error::{closest_match, did_you_mean};
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
     SizeError, TrainingSize, WorkError, interface::explain::background, knn, linear_models, naive_bayes,
     neural_network, text, trees,
 };
-pub use crate::{compat::registry::*, interface::algorithm_error::AlgorithmError};
 
 /// A type-erased [`Learner::State`].
 pub type AnyState = Arc<dyn Any + Send + Sync>;
@@ -201,9 +201,10 @@ impl Registry {
         }
         let is_given = |name: &String| params.0.contains_key(name);
         let recipe = Recipe::from_params(params);
-        let mut params = match &recipe {
-            Some(recipe) => recipe.apply(&kind.check(&params.hyperparameters())?),
-            None => kind.check(params)?,
+        // Without a recipe, no name is exempt from the check.
+        let mut params = match recipe.provenance().has_recipe {
+            true => recipe.apply(&kind.check(&params.hyperparameters())?),
+            false => kind.check(params)?,
         };
         params.0.retain(|name, _| is_given(name) || !learner.optional_params().contains(&name.as_str()));
         let weight = Param::class_weight().name;

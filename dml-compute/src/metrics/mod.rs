@@ -6,8 +6,8 @@
 //! NaN. It is omitted where it is undefined: R² for a constant target, AUC for a single class, and every
 //! metric for no rows.
 //!
-//! Models with a [`Recipe`](dml_core::Recipe) have further metrics, sample weights and decision thresholds. Their
-//! statistics are kept per part of the validation rows; see [`Assessment`](crate::engine::Assessment).
+//! A training has further metrics, sample weights and decision thresholds. Its statistics
+//! are kept per part of the validation rows; see [`Assessment`](crate::engine::Assessment).
 
 mod auc;
 mod baseline;
@@ -77,7 +77,6 @@ pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
 pub use paired_panel::{MIN_PANEL, PanelValue, panel_differences, step_differences};
 pub(crate) use paired_tally::PairedTally;
 pub(crate) use part::PartTally;
-pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};
 pub use precision_recall::PrecisionRecallCurve;
 pub(crate) use ranking_loss::RankingLoss;
@@ -86,8 +85,7 @@ pub use rare_class::detects_rare_class;
 pub(crate) use rare_class::probability_warning;
 pub use regression::RegressionTally;
 pub use report::{
-    Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
-    tie_breaker,
+    Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, tie_breaker,
 };
 pub(crate) use resolution::{MAX_FULL_SCORES, ScoreResolution};
 pub use sample::PredictionSample;
@@ -106,7 +104,6 @@ pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use warnings::{joint_leakage_warning, perfect_score_features};
 pub(crate) use weights::{Weight, WeightScale};
 
-pub use crate::compat::metrics::*;
 use crate::learner::Scores;
 
 /// Sufficient statistics of predictions and their true targets.
@@ -149,14 +146,6 @@ impl Tally {
             (Self::Regression(tally), Self::Regression(next)) => tally.add(next),
             (Self::Classification(_), Self::Regression(_))
             | (Self::Regression(_), Self::Classification(_)) => {}
-        }
-    }
-
-    /// Returns the ROC curves, labeled with `labels`. Empty for regression.
-    pub(crate) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
-        match self {
-            Self::Classification(tally) => tally.curves(labels),
-            Self::Regression(_) => Vec::new(),
         }
     }
 

@@ -23,9 +23,15 @@ fn classification() -> (Report, Curves) {
     };
     let mut p = Array2::from_shape_fn((300, 3), raw);
     p.rows_mut().into_iter().for_each(|mut row| row /= row.sum());
+    let scores = Scores::Probabilities(p);
+    let scoring = Scoring::new(Task::Classification, &labels, &Params::default());
+    let mut ranked = PartTally::new(&scoring);
+    for (row, class) in truth.iter().enumerate() {
+        ranked.record(&scoring, &scores, row, *class, Weight::unweighted(1));
+    }
+    let curves = Curves { roc: scoring.summarize(vec![ranked]).roc, ..Curves::default() };
     let mut tally = Tally::new(Task::Classification, 3);
-    tally.record(&Scores::Probabilities(p), truth.view());
-    let curves = Curves { roc: tally.curves(&labels), ..Curves::default() };
+    tally.record(&scores, truth.view());
     (Metrics::summarize(&[tally.metrics()], &labels), curves)
 }
 
@@ -122,7 +128,7 @@ fn plot_with_probabilities(classes: usize, power: i32) -> String {
         });
         tally.record(&scoring, &scores, row, class.unwrap_or(0) as f64, Weight::unweighted(1));
     }
-    let summary = scoring.summarize(vec![tally], false);
+    let summary = scoring.summarize(vec![tally]);
     let curves = Curves { roc: summary.roc, learning: Some(overfitting_curve()), ..Curves::default() };
     let calibration = summary.calibration.as_ref();
     draw_with_probabilities("loans", &summary.report, &curves, calibration, &summary.precision_recall)

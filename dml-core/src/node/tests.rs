@@ -70,7 +70,7 @@ impl TestNode {
     fn send(&mut self, request: Request) -> (Ticket, Vec<Effect>) {
         self.tickets += 1;
         let time_ms = self.now.as_millis() as u64;
-        let event = Event::Request { ticket: self.tickets, request, time_ms };
+        let event = Event::Request { ticket: self.tickets, request, authority: Authority::Cluster, time_ms };
         (self.tickets, self.handle(event))
     }
 
@@ -110,7 +110,7 @@ impl TestNode {
     }
 
     fn create(&mut self, body: Body, name: &str) -> Digest {
-        match self.request(Request::Create { body, name: Some(name.into()) }) {
+        match self.request(Request::create(body, Some(name.into()))) {
             Some(Response::Created { id, .. }) => id,
             other => panic!("not created: {other:?}"),
         }
@@ -162,14 +162,7 @@ fn check_invariants(node: &Node) {
 }
 
 fn claim(worker: &str, slots: u32, wait_ms: u64) -> Request {
-    Request::Claim(Claim {
-        worker: worker.into(),
-        slots,
-        capacity: 4,
-        have: Vec::new(),
-        wait_ms,
-        address: None,
-    })
+    Request::Claim(Claim { slots, wait_ms, ..Claim::new(worker, 4) })
 }
 
 fn watch(id: Digest, seen: u64) -> Request {
@@ -177,7 +170,7 @@ fn watch(id: Digest, seen: u64) -> Request {
 }
 
 fn report(lease: Lease, outcome: WorkOutcome) -> Request {
-    Request::Report { lease, outcome }
+    Request::report(lease, outcome)
 }
 
 /// Returns a deterministic result for a work unit.
@@ -209,7 +202,8 @@ fn training(models: &[Plan], seed: u64) -> Training {
         features: vec!["x".into()],
         group: None,
     };
-    let model = |plan: &Plan| ModelSpec { kind: "tree".into(), params: Params::default(), plan: *plan };
+    let params = crate::Recipe::default().apply(&Params::default());
+    let model = |plan: &Plan| ModelSpec { kind: "tree".into(), params: params.clone(), plan: *plan };
     let models = models.iter().map(model).collect();
     let validation = Validation::Holdout(0.2);
     let spec = TrainingSpec {
@@ -225,6 +219,12 @@ fn training(models: &[Plan], seed: u64) -> Training {
     Training { spec, priority: 0, stops: 0 }
 }
 
+/// Returns the search spaces of a study with the current recipe.
+fn spaces() -> Vec<study::Space> {
+    let fixed = crate::Recipe::default().apply(&Params::default());
+    vec![study::Space { kind: "tree".into(), fixed, dimensions: Default::default() }]
+}
+
 /// Returns a dataset and a training on it.
 fn dataset_and_training() -> (Body, Body) {
     (
@@ -233,13 +233,20 @@ fn dataset_and_training() -> (Body, Body) {
     )
 }
 
-/// Returns a node that holds a dataset and a training with these models.
-fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
+/// Returns a node that holds a dataset and a training with these models, which has not started.
+fn node_with_new_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
     let mut fixture = TestNode::new();
     fixture.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(models, 0);
     let id = fixture.create(Body::Training(training.clone()), "first");
     (fixture, id, training.spec)
+}
+
+/// Like [`node_with_new_training`], after the survey.
+fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
+    let (mut fixture, id, spec) = node_with_new_training(models);
+    fixture.step().expect("the survey");
+    (fixture, id, spec)
 }
 
 fn prediction(model: Digest, units: u32) -> Body {

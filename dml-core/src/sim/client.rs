@@ -22,7 +22,7 @@ use crate::{
     param::Params,
     parent::Parent,
     recipe::{ENSEMBLE, Effort, Race, Recipe},
-    record::{Body, Metadata, RecordKind},
+    record::{Annotation, Body, RecordKind},
     seeded_rng::SeededRng,
     study::{Space, Strategy, Study, StudySpec},
     training::{ModelSpec, Training, TrainingSpec, Validation},
@@ -151,18 +151,17 @@ impl World<'_> {
         }
         let wait = match &request {
             Request::Watch { wait_ms, .. } => Duration::from_millis(*wait_ms),
-            Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } => {
-                Duration::from_secs(20)
-            }
+            Request::Create(_) | Request::Delete { .. } | Request::Cancel { .. } => Duration::from_secs(20),
             Request::Find { .. } | Request::List { .. } | Request::Claim(_) | Request::Renew { .. } => {
                 Duration::ZERO
             }
-            Request::Report { .. }
+            Request::Report(_)
             | Request::Leave { .. }
             | Request::Redeem { .. }
             | Request::Locate { .. }
             | Request::Route { .. } => Duration::ZERO,
             Request::Users { .. } | Request::Leases { .. } | Request::Workers => Duration::ZERO,
+            Request::Bearers { .. } | Request::ListSegments { .. } | Request::Retain { .. } => Duration::ZERO,
         };
         let ticket = self.send_request(
             Requester::Client(client_index),
@@ -203,6 +202,7 @@ impl World<'_> {
                 Refusal::Unreachable { .. } | Refusal::NoAnswer | Refusal::TooFewCopies { .. } => true,
                 Refusal::NotFound { .. } | Refusal::Ambiguous { .. } | Refusal::InUse { .. } => false,
                 Refusal::NotCancellable
+                | Refusal::Denied { .. }
                 | Refusal::StaleLease { .. }
                 | Refusal::TooManyNames
                 | Refusal::TooManyUnits => false,
@@ -234,7 +234,7 @@ impl World<'_> {
     }
 
     fn create(&self, resource: &SimResource, name: Option<String>) -> ClientOperation {
-        let request = Request::Create { body: resource.body.clone(), name };
+        let request = Request::create(resource.body.clone(), name);
         ClientOperation { request, uploads: self.chunks(&resource.id), attempts: 0 }
     }
 
@@ -294,8 +294,8 @@ impl World<'_> {
         let jobs = self.jobs_of(&self.resources[index].id);
         let job = self.rng.choose(&jobs).filter(|_| self.rng.one_in(2));
         let job = job.and_then(|id| self.hosts.iter().find_map(|host| host.disk.latest(&id)?.body.clone()));
-        let name = Metadata::edit_name(&format!("{}", self.next_id()));
-        Request::Create { body: job.unwrap_or_else(|| self.resources[index].body.clone()), name: Some(name) }
+        let edit = Annotation::Edit(format!("{}", self.next_id()));
+        Request::annotate(job.unwrap_or_else(|| self.resources[index].body.clone()), edit)
     }
 
     /// Returns a new upload under [`REUSED_NAME`], a deletion of one, or a lookup. The uploads start at index `first`.
@@ -401,9 +401,10 @@ fn dataset(rng: &mut SeededRng) -> Dataset {
 
 fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
     let search = Plan { rounds: 1 + rng.below(4) as u32, units: 1 + rng.below(6) as u32, fold: true };
+    let fixed = Recipe::new(Effort::Default).apply(&Params::default());
     let mut spec = StudySpec {
         training: TrainingSpec { models: Vec::new(), ..training(rng, dataset) },
-        spaces: Vec::new(),
+        spaces: alloc::vec![Space { kind: "kind".into(), fixed, dimensions: Default::default() }],
         strategy: Strategy::Random,
         trials: search.rounds * search.units,
         reduction: 1,
@@ -413,8 +414,6 @@ fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
     };
     // Half of the studies have a window, so their units depend on each other.
     if spec.training.seed.is_multiple_of(2) {
-        let fixed = Recipe::current(Effort::Default).apply(&Params::default());
-        spec.spaces.push(Space { kind: "kind".into(), fixed, dimensions: Default::default() });
         spec.strategy = Strategy::Tpe;
     }
     Study { spec, priority: rng.below(2) as i32, stops: 0 }
@@ -444,22 +443,17 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
     }
     let validation = if rng.one_in(4) { Validation::Folds(2) } else { Validation::Holdout(0.2) };
     let seed = rng.next_u64();
-    // A quarter of the trainings have a recipe, whose later jobs depend on the results of all models.
-    if seed.is_multiple_of(4) {
-        let effort = Effort::ALL[(seed / 4 % 3) as usize];
-        let recipe = if effort != Effort::Fast && (seed / 12).is_multiple_of(2) {
-            Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(effort) }
-        } else {
-            Recipe::new(effort)
-        };
-        if recipe.has_ensemble() {
-            models.push(ModelSpec {
-                kind: ENSEMBLE.into(),
-                params: Params::default(),
-                plan: Plan::sequential(1),
-            });
-        }
-        models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
+    // A quarter of the trainings draw their effort. Above the fast one, later jobs depend on the results of all models.
+    let effort = if seed.is_multiple_of(4) { Effort::ALL[(seed / 4 % 3) as usize] } else { Effort::Fast };
+    let race = (effort != Effort::Fast && (seed / 12).is_multiple_of(2)).then(|| Race::new(1, 500));
+    let recipe = Recipe { race, ..Recipe::new(effort) };
+    if recipe.has_ensemble() {
+        models.push(ModelSpec {
+            kind: ENSEMBLE.into(),
+            params: Params::default(),
+            plan: Plan::sequential(1),
+        });
     }
+    models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
     TrainingSpec { problem, models, validation, seed, prepare, evaluate, ensemble: None, metric: None }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     id::Digest,
-    node::{Event, Refusal, Request, Response, Ticket},
+    node::{Authority, Event, Refusal, Request, Response, Ticket},
     record::RecordKind,
 };
 
@@ -24,7 +24,7 @@ pub(super) const REUSED_NAME: &str = "latest";
 /// The expected result of a read.
 pub(super) enum ExpectedRead {
     /// A change that was acknowledged at this time, when these hosts lacked its resource and were no longer waited for.
-    Change(ExpectedChange, Duration, Vec<usize>),
+    Change(Box<ExpectedChange>, Duration, Vec<usize>),
     /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
     Bearers(Vec<Digest>),
 }
@@ -63,7 +63,7 @@ impl World<'_> {
             let ticket = self.schedule_read(host, Request::Watch { id: change.id, seen: 0, wait_ms: 0 });
             self.history
                 .reads
-                .insert(ticket, ExpectedRead::Change(change.clone(), self.now, cut_off.clone()));
+                .insert(ticket, ExpectedRead::Change(change.clone().into(), self.now, cut_off.clone()));
             if change.name.as_deref() == Some(REUSED_NAME) {
                 self.schedule_read(
                     host,
@@ -80,7 +80,7 @@ impl World<'_> {
     fn schedule_read(&mut self, host: usize, request: Request) -> Ticket {
         let ticket = self.next_id();
         let time_ms = self.hosts[host].clock.wall(self.now);
-        let event = Box::new(Event::Request { ticket, request, time_ms }.into());
+        let event = Box::new(Event::Request { ticket, request, authority: Authority::Cluster, time_ms });
         self.schedule_in(
             Duration::ZERO,
             SimEvent::Read { host, incarnation: self.hosts[host].incarnation, event },

@@ -1,11 +1,11 @@
 //! Tests of the codecs against literal stored strings.
 
-use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
+use alloc::{vec, vec::Vec};
 
 use super::*;
 use crate::{
-    Digest, Effort, FeatureLevel, Job, JobRequirements, JobSpec, Params, Plan, Progress, Recipe, Split, Task,
-    Threshold, Work, job::LearningProblem, recipe::Stage, record::Names,
+    Digest, Effort, Job, JobSpec, Params, Plan, Progress, Recipe, Split, Task, Threshold, Work,
+    job::LearningProblem, recipe::Stage,
 };
 
 fn params(json: &str) -> Params {
@@ -32,14 +32,10 @@ fn fit(json: &str) -> Work {
     }
 }
 
-fn names(stored: &[&str]) -> Names {
-    Names(stored.iter().map(|name| String::from(*name)).zip(1..).collect())
-}
-
 #[test]
 fn a_recipe_and_a_stage_keep_their_encoding() {
     let stored = concat!(
-        r#"{"alpha":0.5,"dml.effort":"best","dml.nested":true,"dml.positive":"yes","dml.recipe":2,"#,
+        r#"{"alpha":0.5,"dml.effort":"best","dml.nested":true,"dml.positive":"yes","dml.recipe":5,"#,
         r#""dml.stage":"{\"select\":{\"metric\":\"auc\",\"splits\":[],\"candidates\":[]}}","#,
         r#""dml.threshold":"f1","dml.time":"day","dml.weight":"amount"}"#
     );
@@ -60,23 +56,31 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
 }
 
 #[test]
-fn only_known_recipes_and_stages_are_decoded() {
+fn only_the_current_recipe_and_known_stages_are_decoded() {
     let later_survey = r#"{"dml.recipe":6,"dml.stage":"\"survey\""}"#;
     for (stored, expected) in [
-        ("{}", Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":2}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":3}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":4}"#, Ok(JobKind::Fit)),
+        ("{}", Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":2}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":3}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":4}"#, Err(UnsupportedRecipe)),
         (r#"{"dml.recipe":5}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":6}"#, Err(UnknownRecipe)),
-        (r#"{"dml.recipe":2,"dml.stage":"\"distill\""}"#, Err(UnknownRecipe)),
-        (r#"{"dml.recipe":2,"dml.stage":1}"#, Err(UnknownRecipe)),
-        (later_survey, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":6}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":5,"dml.stage":"\"distill\""}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":5,"dml.stage":1}"#, Err(UnsupportedRecipe)),
+        (later_survey, Err(UnsupportedRecipe)),
     ] {
         assert_eq!(fit(stored).kind(), expected, "{stored}");
-        assert_eq!(fit(stored).feature_level() <= FeatureLevel::CURRENT, expected.is_ok(), "{stored}");
     }
     assert_eq!(Stage::of(&fit(later_survey)), Some(Stage::Survey));
+}
+
+#[test]
+fn hyperparameters_without_a_recipe_get_version_2_only_with_an_option() {
+    let own = params(r#"{"alpha":0.5}"#);
+    let absent = Recipe::from_params(&own);
+    assert_eq!(absent.apply(&own), own);
+    let with_option = Recipe { positive: Some("yes".into()), ..absent }.apply(&own);
+    assert_eq!(with_option, params(r#"{"alpha":0.5,"dml.positive":"yes","dml.recipe":2}"#));
 }
 
 #[test]
@@ -90,52 +94,6 @@ fn a_test_period_keeps_its_encoding() {
         assert_eq!(serde_json::to_string(&written).unwrap(), stored);
         assert_eq!(params(stored).test_period(), Some((1.5, until)));
     }
-}
-
-#[test]
-fn metadata_keeps_its_encoding() {
-    let stored = [
-        r#"!@notes=["a=b"]"#,
-        r#"!@inputs={"model_name":"m"}"#,
-        r#"!@requires={"declared":{"labels":["gpu"],"slots":1,"memory":0},"estimates":{}}"#,
-        "!@owner=ada",
-        "!@edit={}",
-        "!@prefix=data/1",
-    ];
-    let inputs = BTreeMap::from([(String::from("model_name"), String::from("m"))]);
-    let mut requirements = JobRequirements::default();
-    requirements.declared.labels.insert("gpu".into());
-    let written = [
-        Metadata::notes_name(&["a=b"]),
-        Metadata::inputs_name(&inputs),
-        Metadata::requirements_name(&requirements),
-        Metadata::owner_name("ada"),
-        Metadata::edit_name("{}"),
-        Metadata::prefix_name("data/1"),
-    ];
-    assert_eq!(written, stored);
-
-    let names = names(&stored);
-    let metadata = names.metadata();
-    assert_eq!(metadata.notes::<Vec<String>>(), ["a=b"]);
-    assert_eq!(metadata.inputs::<BTreeMap<String, String>>(), inputs);
-    assert_eq!(metadata.requirements(), requirements);
-    assert_eq!(metadata.owner(), Some("ada"));
-    assert_eq!(metadata.bytes(), stored.concat().len());
-}
-
-#[test]
-fn edits_and_prefixes_accumulate() {
-    let mut stored = names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x", "!@prefix=p", "!@prefix=q"]);
-    assert_eq!(Vec::from_iter(stored.metadata().edits()), ["a", "b"]);
-    assert_eq!(Vec::from_iter(stored.metadata().prefixes()), ["p", "q"]);
-    stored.clear_prefixes();
-    assert_eq!(stored, names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x"]));
-}
-
-#[test]
-fn unreadable_metadata_is_the_default() {
-    assert_eq!(names(&["!@requires={"]).metadata().requirements(), JobRequirements::default());
 }
 
 #[test]

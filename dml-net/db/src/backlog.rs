@@ -8,9 +8,8 @@ use dml_net_protocol::{
     backlog::{CLUSTER_BACKLOG, NODE_BACKLOG, NodeBacklog, WorkerCapacity, summarize},
     handlers::{get, post},
     json::Json,
-    literal,
     problem::Problem,
-    view::{BacklogQuery, BacklogView, NodeDetails, SchedulingClass, WorkKind},
+    view::{BacklogQuery, BacklogView, NodeView, SchedulingClass, WorkKind},
 };
 use dml_net_transport::{
     rpc::{RpcRequest, call},
@@ -53,7 +52,7 @@ async fn local_share(db: &Db) -> Result<NodeBacklog, Problem> {
 }
 
 fn job_class(requires: Requirements) -> SchedulingClass {
-    literal!(SchedulingClass { kind: WorkKind::Job, requires, capabilities: BTreeSet::new() })
+    SchedulingClass { kind: WorkKind::Job, requires, capabilities: BTreeSet::new() }
 }
 
 async fn remote_share(db: &Db, node: &Neighbor) -> Option<NodeBacklog> {
@@ -63,8 +62,8 @@ async fn remote_share(db: &Db, node: &Neighbor) -> Option<NodeBacklog> {
 }
 
 async fn active_workers(db: &Db) -> Result<Vec<WorkerCapacity>, Problem> {
-    let response = timeout(COLLECTION_TIMEOUT, db.state.inbox.ask_extended(Request::Workers.into())).await;
-    let workers = response.ok().flatten().and_then(NodeDetails::workers);
+    let response = timeout(COLLECTION_TIMEOUT, db.state.inbox.ask(Request::Workers)).await;
+    let workers = response.ok().flatten().and_then(NodeView::workers);
     let workers =
         workers.ok_or_else(|| Problem::unavailable("the db nodes did not list the workers in time"))?;
     let resources = workers.into_iter().filter_map(|worker| worker.resources);

@@ -26,7 +26,6 @@ mod blobs;
 mod builder;
 mod changes;
 mod clocks;
-mod compat;
 mod disk_health;
 mod dispatch;
 mod health;
@@ -41,6 +40,7 @@ pub mod membership;
 mod messaging;
 mod metrics;
 mod metrics_endpoint;
+mod mismatches;
 mod node_auth;
 mod nodes;
 mod prefetch;
@@ -69,7 +69,7 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Member, Node, NodeId, Record,
-    node::{Extended, Request, Response, StoredRecords},
+    node::{Request, Response, StoredRecords},
     record::DecodeRecordError,
     swim,
 };
@@ -98,13 +98,13 @@ use self::{
     membership::{Change, Membership, Neighbor},
     messaging::MessageSender,
     metrics::DbMetrics,
+    mismatches::Mismatches,
     runtime::Inbox,
     startup::StartupGate,
     storage::Directories,
 };
 
 pub use self::{builder::DbBuilder, ledger::LedgerOptions};
-pub use crate::compat::root::*;
 pub use dml_core::node::Settings;
 
 /// An error that prevents a db node from starting or continuing.
@@ -239,6 +239,7 @@ struct DbState {
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
     membership: Option<Membership>,
+    mismatches: Mismatches,
     message_sender: Option<MessageSender>,
     fatal_error: watch::Receiver<Option<Arc<DbError>>>,
     /// The node's certificate, if it requires callers to authenticate.
@@ -375,6 +376,7 @@ impl Db {
             admission,
             startup,
             leaving,
+            mismatches: membership.as_ref().map(Membership::mismatches).unwrap_or_default(),
             membership,
             message_sender,
             fatal_error,
@@ -424,10 +426,9 @@ impl Db {
         self.state.me.address
     }
 
-    /// Sends a request to the state machine and returns its response.
+    /// Sends a request to the state machine with all rights, and returns its response.
     pub async fn ask(&self, request: Request) -> Result<Response, DbError> {
-        let response = self.state.inbox.ask_extended(Extended::from_this_version(request)).await;
-        response.map(|response| response.value).ok_or(DbError::Stopped)
+        self.state.inbox.ask(request).await.ok_or(DbError::Stopped)
     }
 
     /// Returns all other db nodes that this one has ever seen, except those that have been removed.

@@ -75,7 +75,7 @@ mod tests {
         swim::{self, Effect, Event, Swim},
     };
     use dml_net_transport::{
-        handshake::{CLUSTER, ClusterId},
+        handshake::{CLUSTER, ClusterId, Origin},
         identity::ClusterKey,
         peer::InProcess,
     };
@@ -94,9 +94,19 @@ mod tests {
         let from = member(from).id;
         let to = member(9).id;
         let trace = None;
-        let envelope =
-            Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
-        crate::messaging::encode_messages(&[envelope.into()], &Default::default()).to_vec()
+        let envelope = Envelope {
+            v: 1,
+            from,
+            generation: 1,
+            to,
+            life: 1,
+            floor: 0,
+            settled: 0,
+            trace,
+            is_congested: false,
+            message,
+        };
+        crate::messaging::encode_messages(&[envelope], &Default::default()).to_vec()
     }
 
     /// Returns the first datagram that a node sends after a handshake.
@@ -149,7 +159,7 @@ mod tests {
             let method = if body.is_some() { Method::POST } else { Method::GET };
             let request = Request::builder().method(method).uri(path).extension(Caller(caller));
             let request = request.header(header::CONTENT_TYPE, crate::messaging::MESSAGES_MEDIA_TYPE);
-            let request = request.header(CLUSTER, ClusterId::default().to_string());
+            let request = request.header(CLUSTER, Origin::header(Some(ClusterId::default())));
             let request = request.body(body.map_or_else(Body::empty, Body::from)).expect("valid request");
             let response = router.clone().oneshot(request).await.expect("a response");
             assert_eq!(response.status(), status, "{caller:?} {path}");

@@ -10,7 +10,7 @@ use axum::{
 };
 use dml_core::{
     ErrorCode,
-    node::{Assignment, Envelope, Extended, Message, Request, Response, WorkOutcome},
+    node::{Assignment, Call, Envelope, Message, Request, Response, WorkOutcome},
 };
 use dml_net_protocol::{
     allgather::{MAX_BYTES as MAX_GATHER_BYTES, PATH as ALLGATHER},
@@ -20,8 +20,8 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
     routes::{
-        ADMIT, BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, ISOLATION, JOIN, LEVEL, MAX_BATCH,
-        MAX_BLOB_BYTES, MESSAGES, METRICS, OWNED, RECIPE, RENEW, REVOKED, parse_digest,
+        ADMIT, ASK, BATCH, BatchResponses, ISOLATION, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES, METRICS,
+        RENEW, REVOKED, parse_digest,
     },
     view::DiskView,
 };
@@ -43,10 +43,11 @@ use crate::{
     Db, activity, allgather,
     audit::{self, BatchProblems},
     authorization,
-    dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
+    dispatch::{dispatch_call, leaving, refuse_if_slow, store_problem},
     invitations, isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
+    mismatches::require_same_protocol,
     node_auth::require_node_certificate,
     nodes, prefetch,
 };
@@ -68,12 +69,13 @@ impl Db {
     pub fn router(&self) -> Router {
         let router =
             base_router(self.clone()).merge(self.state.ledger.router(self.state.leaving.subscribe()));
+        let same_protocol = middleware::from_fn_with_state(self.clone(), require_same_protocol);
         let router = match &self.state.membership {
             Some(membership) => {
                 let same_cluster = middleware::from_fn_with_state(membership.cluster(), require_same_cluster);
-                router.merge(membership.router()).layer(same_cluster)
+                router.merge(membership.router()).layer(same_protocol).layer(same_cluster)
             }
-            None => router,
+            None => router.layer(same_protocol),
         };
         let router = match &self.state.identity {
             Some(identity) => router
@@ -92,11 +94,8 @@ impl Db {
 
 fn base_router(db: Db) -> Router {
     Router::new()
-        .route("/v1/ask", post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+        .route(ASK, post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
-        .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
-        .route(EXTENDED_BATCH, post(handle_extended_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
-        .route(OWNED, post(handle_owned).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(ISOLATION, get(isolation::show))
         .route(MESSAGES, post(receive_messages))
         .route(
@@ -120,8 +119,6 @@ fn base_router(db: Db) -> Router {
         .merge(crate::space::router())
         .merge(crate::standby::router())
         .merge(crate::storage::router())
-        .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))
-        .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(ADMIT, post(invitations::admit).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
@@ -146,67 +143,32 @@ async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
 }
 
 async fn handle_request(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(request): Json<Request>,
-) -> Result<Json<Response>, Problem> {
-    let Json(response) = handle_extended(db, caller, headers, Json(request.into())).await?;
-    Ok(Json(response.value))
-}
-
-async fn handle_extended(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(request): Json<Extended<Request>>,
-) -> Result<Json<Extended<Response>>, Problem> {
-    isolation::check_unowned(&db, &request.value).await?;
-    handle_owned(db, caller, headers, Json(request)).await
-}
-
-async fn handle_owned(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
-    Json(request): Json<Extended<Request>>,
-) -> Result<Json<Extended<Response>>, Problem> {
-    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
-    dispatch_extended(&db, request).await.map(Json)
-}
-
-type BatchResult<T> = Result<(Extension<BatchProblems>, Json<T>), Problem>;
-
-async fn handle_batch(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(requests): Json<Vec<Request>>,
-) -> BatchResult<BatchResponses<Response>> {
-    let requests = requests.into_iter().map(Extended::from).collect();
-    let (problems, Json(responses)) = handle_extended_batch(db, caller, headers, Json(requests)).await?;
-    Ok((problems, Json(responses.into_iter().map(|response| Ok(response?.value)).collect())))
+    Json(call): Json<Call>,
+) -> Result<Json<Response>, Problem> {
+    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &call.request).await?;
+    dispatch_call(&db, call).await.map(Json)
 }
 
 /// Handles a batch of requests, each as if it had been sent individually.
-async fn handle_extended_batch(
+async fn handle_batch(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
-    Json(requests): Json<Vec<Extended<Request>>>,
-) -> BatchResult<BatchResponses> {
-    if requests.len() > MAX_BATCH {
-        let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
+    Json(calls): Json<Vec<Call>>,
+) -> Result<(Extension<BatchProblems>, Json<BatchResponses>), Problem> {
+    if calls.len() > MAX_BATCH {
+        let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", calls.len());
         return Err(Problem::of(ErrorCode::TooManyRequests, detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
-    let handle = async |request: Extended<Request>| {
-        isolation::check_unowned(&db, &request.value).await?;
-        authorization::authorize(&db, caller, &headers, &request).await?;
-        dispatch_extended(&db, request).await
+    let handle = async |call: Call| {
+        authorization::authorize(&db, caller, &headers, &call.request).await?;
+        dispatch_call(&db, call).await
     };
-    let responses =
-        requests.into_iter().map(async |request| PendingResponse(&db, Some(handle(request).await)));
+    let responses = calls.into_iter().map(async |call| PendingResponse(&db, Some(handle(call).await)));
     let responses: BatchResponses =
         join_all(responses).await.into_iter().filter_map(PendingResponse::send).collect();
     let problems = responses.iter().filter_map(|response| response.as_ref().err()).cloned().collect();
@@ -215,21 +177,21 @@ async fn handle_extended_batch(
 
 /// A response that is waiting for the rest of its batch. If the caller disconnects first, dropping it
 /// releases the work that it grants.
-struct PendingResponse<'a>(&'a Db, Option<Result<Extended<Response>, Problem>>);
+struct PendingResponse<'a>(&'a Db, Option<Result<Response, Problem>>);
 
 impl PendingResponse<'_> {
-    fn send(mut self) -> Option<Result<Extended<Response>, Problem>> {
+    fn send(mut self) -> Option<Result<Response, Problem>> {
         self.1.take()
     }
 }
 
 impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
-        let Some(Ok(Extended { value: Response::Work(work), .. })) = self.1.take() else { return };
+        let Some(Ok(Response::Work(work))) = self.1.take() else { return };
         for Assignment { lease, .. } in work {
             let db = self.0.clone();
             let outcome = WorkOutcome::Released { pause_ms: 0 };
-            tokio::spawn(async move { db.ask(Request::Report { lease, outcome }).await });
+            tokio::spawn(async move { db.ask(Request::report(lease, outcome)).await });
         }
     }
 }
@@ -250,7 +212,7 @@ async fn receive_messages(
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            DecodedMessage::Known(envelope, _) => envelope.value.from,
+            DecodedMessage::Known(envelope, _) => envelope.from,
             DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
@@ -265,7 +227,7 @@ async fn receive_messages(
             DecodedMessage::Unknown(from) => {
                 let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
-                    tracing::warn!(%from, "ignoring an unknown message from a newer version");
+                    tracing::warn!(%from, "ignoring a message that cannot be decoded");
                 }
                 unknown.inc();
             }
@@ -275,11 +237,11 @@ async fn receive_messages(
 }
 
 /// Delivers a message within the trace of the request that it forwards.
-async fn deliver_traced(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
-    let Some(trace) = envelope.value.trace.as_deref().and_then(Trace::parse) else {
+async fn deliver_traced(db: &Db, envelope: Envelope, attached: Vec<Bytes>) {
+    let Some(trace) = envelope.trace.as_deref().and_then(Trace::parse) else {
         return deliver(db, envelope, attached).await;
     };
-    let from = envelope.value.from;
+    let from = envelope.from;
     let delivery = async {
         tracing::debug!("received a forwarded request");
         deliver(db, envelope, attached).await;
@@ -288,13 +250,13 @@ async fn deliver_traced(db: &Db, envelope: Extended<Envelope>, attached: Vec<Byt
 }
 
 /// Passes a message to the state machine once the blobs that it references are stored locally.
-async fn deliver(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
-    let from = envelope.value.from;
-    let blobs = envelope.required_blobs();
+async fn deliver(db: &Db, envelope: Envelope, attached: Vec<Bytes>) {
+    let from = envelope.from;
+    let blobs = envelope.blobs();
     if blobs.is_empty() {
         return db.state.inbox.deliver(envelope).await;
     }
-    let Some(permit) = db.state.blobs.try_wait_permit(&envelope.value) else {
+    let Some(permit) = db.state.blobs.try_wait_permit(&envelope) else {
         tracing::debug!(
             %from,
             "message is already waiting for its blobs, or too many are; it will be resent"
@@ -305,7 +267,7 @@ async fn deliver(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
     tokio::spawn(propagate_async(async move {
         let _permit = permit;
         let stored = match db.state.blobs.put_attachments(attached, from).await {
-            Ok(()) => db.state.blobs.ensure(blobs, blob_bytes(&envelope.value), Some(from)).await,
+            Ok(()) => db.state.blobs.ensure(blobs, blob_bytes(&envelope), Some(from)).await,
             Err(error) => Err(error),
         };
         match stored {
@@ -424,7 +386,8 @@ mod tests {
         let features = vec!["x".into()];
         let problem = job::LearningProblem { task, dataset, target: "y".into(), features, group: None };
         let once = Plan { rounds: 1, units: 1, fold: true };
-        let models = vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }];
+        let params = dml_core::Recipe::default().apply(&Params::default());
+        let models = vec![ModelSpec { kind: "tree".into(), params, plan: once }];
         let validation = Validation::Holdout(0.2);
         let prepare = once;
         let evaluate = once;
@@ -440,15 +403,11 @@ mod tests {
         };
         let training = Training { spec, priority: 0, stops: 0 };
         for body in [Body::Dataset(table), Body::Training(training)] {
-            db.ask(Request::Create { body, name: None }).await.unwrap();
+            db.ask(Request::create(body, None)).await.unwrap();
         }
-        let claim = |worker: &str, wait_ms| {
-            let worker = worker.into();
-            let have = Vec::new();
-            Request::Claim(Claim { worker, slots: 1, capacity: 1, have, wait_ms, address: None })
-        };
+        let claim = |worker: &str, wait_ms| Request::Claim(Claim { wait_ms, ..Claim::new(worker, 1) });
         // The first claim is granted immediately, but its response waits for the second.
-        let requests = Json(vec![claim("a", 0), claim("b", 30_000)]);
+        let requests = Json([claim("a", 0), claim("b", 30_000)].map(Call::of_cluster).into());
         let both = handle_batch(State(db.clone()), None, HeaderMap::new(), requests);
         assert!(tokio::time::timeout(Duration::from_millis(200), both).await.is_err());
         let Response::Work(work) = db.ask(claim("c", 5_000)).await.unwrap() else { panic!() };

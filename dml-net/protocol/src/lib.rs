@@ -2,7 +2,7 @@
 //!
 //! | For | Start with |
 //! |---|---|
-//! | Requests and responses of the REST API | [`view`]: `TrainingRequest` starts a training, and `TrainingDetails` describes it |
+//! | Requests and responses of the REST API | [`view`]: `TrainingRequest` starts a training, and `TrainingView` describes it |
 //! | Lists | [`view::Paging`] and [`view::Page`] |
 //! | Errors | [`problem::Problem`], whose `code` identifies the error |
 //! | Tensors of the Open Inference Protocol | [`tensor`] |
@@ -23,7 +23,6 @@ pub mod backup;
 pub mod calendar;
 #[doc(hidden)]
 pub mod clock;
-mod compat;
 #[cfg(feature = "compute")]
 mod compute_errors;
 #[doc(hidden)]
@@ -42,6 +41,8 @@ pub mod leaderboard;
 #[doc(hidden)]
 pub mod ledger;
 mod literal;
+#[doc(hidden)]
+pub mod mismatch;
 #[cfg(feature = "compute")]
 #[doc(hidden)]
 pub mod model_spec;
@@ -83,5 +84,5 @@ pub use {
 // The macros name this crate, and are also used in it.
 extern crate self as dml_net_protocol;
 
-/// The version of the protocol between db nodes. Nodes with different versions ignore each other.
-pub const VERSION: u32 = 4;
+/// The version of the protocol between nodes. Db nodes and workers of different versions refuse each other.
+pub const VERSION: u32 = 5;

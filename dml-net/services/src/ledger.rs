@@ -1,7 +1,7 @@
 //! A user's reads and writes of the ledger, with its rejections as API errors.
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Scope,
+    Digest, ErrorCode, Note, Scope,
     ledger::{
         Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, MAX_QUOTAS, Namespace,
         Operation, Position, Query, Reference, Rejection, Selector, Stamp,
@@ -10,7 +10,6 @@ use dml_core::{
 use dml_net_protocol::{
     format::size,
     ledger::{Consistency, ReadRequest, ReadResponse},
-    literal,
     problem::Problem,
     view::{NameQuery, NamedVersion, Page, Paging},
 };
@@ -78,7 +77,7 @@ impl UserLedger {
     }
 
     pub(crate) fn named(&self, key: &Key, version: u64) -> NamedVersion {
-        literal!(NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() })
+        NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() }
     }
 
     /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.
@@ -189,10 +188,6 @@ impl UserLedger {
         operation: Operation,
         notes: Vec<Note>,
     ) -> Result<NamedVersion, Problem> {
-        // The ledger's level does not wait for workers, and an earlier one would export a workflow without its new triggers.
-        if operation.is_addition() && operation.level() >= Feature::Retraining.level() {
-            self.cx.worker.link.require(Feature::Retraining).await?;
-        }
         let id = idempotency.command_id(&(key, request));
         self.cx.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);
@@ -369,7 +364,7 @@ async fn all_pages<F: Future<Output = Result<Page<Item>, Problem>>>(
     prefix: Option<String>,
     read: impl Fn(NameQuery) -> F,
 ) -> Result<Vec<Item>, Problem> {
-    let mut query = literal!(NameQuery { prefix, limit: Some(1000), ..NameQuery::default() });
+    let mut query = NameQuery { prefix, limit: Some(1000), ..NameQuery::default() };
     let mut items = Vec::new();
     loop {
         let page = read(query.clone()).await?;

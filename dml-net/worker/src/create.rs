@@ -2,10 +2,10 @@
 
 use dml_compute::Model;
 use dml_core::{
-    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
-    node::Response,
-    record::Metadata,
-    resources::{ALGORITHM_LABEL, NEGLIGIBLE_MEMORY, algorithm_label},
+    Body, Effort, JobRequirements, JobSpec, Parent, Requirements, Work,
+    node::{Authority, Response},
+    record::Annotation,
+    resources::{ALGORITHM_LABEL, algorithm_label},
     retention::Marks,
 };
 use dml_net_client::link::LinkError;
@@ -42,44 +42,34 @@ impl WorkerState {
         };
         let estimator = self.engine.memory_estimator(&dataset, threads as usize);
         let estimator = if spills { estimator.spilling() } else { estimator };
-        // Release 0.1.0 would compute the wrong rows for a slice of a chunk, so keep such jobs out of the default class.
-        let floor = |plan: Plan| {
-            if plan.units as usize > dataset.chunks.len().max(1) { NEGLIGIBLE_MEMORY + 1 } else { 0 }
-        };
         if let Some(training) = body.as_training() {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
-            if let Some(recipe) = spec.recipe() {
-                requirements.set_estimate("survey", estimator.survey(spec, &recipe));
-                requirements.set_estimate("sample", estimator.sample(spec));
-                if recipe.effort != Effort::Fast {
-                    requirements.set_estimate("select", estimator.select(spec));
-                }
-                let last = spec.splits().len() - 1;
-                for index in (0..spec.models.len()).filter(|_| spec.has_final_stage()) {
-                    requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
-                }
+            let recipe = spec.recipe();
+            requirements.set_estimate("survey", estimator.survey(spec, &recipe));
+            requirements.set_estimate("sample", estimator.sample(spec));
+            if recipe.effort != Effort::Fast {
+                requirements.set_estimate("select", estimator.select(spec));
+            }
+            let last = spec.splits().len() - 1;
+            for index in (0..spec.models.len()).filter(|_| spec.has_final_stage()) {
+                requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
             }
             for (index, model) in spec.models[..spec.candidate_count()].iter().enumerate() {
                 requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
-                requirements.set_estimate(
-                    &format!("evaluate/{index}"),
-                    estimator.evaluate(spec, model).max(floor(spec.evaluate)),
-                );
+                requirements.set_estimate(&format!("evaluate/{index}"), estimator.evaluate(spec, model));
             }
         } else if let Some(study) = body.as_study() {
             requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
-            if let Some(recipe) = study.spec.recipe() {
-                requirements.set_estimate("survey", estimator.survey(&study.spec.training, &recipe));
-            }
+            requirements.set_estimate("survey", estimator.survey(&study.spec.training, &study.spec.recipe()));
             requirements.set_estimate("search", estimator.search(&study.spec));
-        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
+        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, .. }) =
             body.as_job().map(|job| &job.spec)
         {
             let file = self.blob(*model).await?;
             // The estimator parses the file and the members of an ensemble.
             Reservation::of_request().grow_toward(3 * file.len() as u64).await?;
-            requirements.set_estimate(role, estimator.predict(&file).max(floor(*plan)));
+            requirements.set_estimate(role, estimator.predict(&file));
         }
         Ok(requirements)
     }
@@ -130,7 +120,7 @@ impl WorkerState {
         let upload =
             if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
         let upload = upload.owned_by(owner).marked(marks);
-        let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
+        let annotate = || upload.annotate(body.clone(), Annotation::requirements(requirements));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
         if !is_default && let refused @ Response::Refused(_) = annotate().await? {
@@ -172,14 +162,16 @@ impl WorkerState {
                     disk: own.disk.unwrap_or(0),
                 };
                 let capacity = Capacity::of(&self.active_workers().await?, &declared).unwrap_or(alone);
-                requirements = self.estimate_within(&child, declared.clone(), &capacity).await?;
+                (requirements, _) = self.estimate_within(&child, declared.clone(), &capacity).await?;
             }
             let name = record.names.latest().map(String::from);
             let id = child.id_for(record.owner());
             let marks = Marks::created_by_study(parent_id, &record.names);
             accepted(self.create(child, record.owner(), marks, name, &requirements).await?)?;
             for reader in record.names.metadata().readers().map(String::from).collect::<Vec<_>>() {
-                accepted(self.link.annotate(id, Metadata::share_name(&reader, true), None).await?.value)?;
+                accepted(
+                    self.link.annotate(id, Annotation::share(&reader, true), Authority::Cluster).await?,
+                )?;
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use dml_net::{
     client::UrlUploadError,
     transport::source::{SourceError, TableSource, TableUrl},
-    view::{DatasetDetails, ReadOptions, UploadOptions},
+    view::{DatasetView, ReadOptions, UploadOptions},
 };
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream, stream::BoxStream};
 
@@ -32,7 +32,7 @@ pub(super) async fn upload(
     url: &TableUrl,
     media_type: &str,
     options: &UploadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let open = || open_with_progress(session.console, url.clone(), options.read.clone());
     session.client.upload_source(options, media_type, open).await.map_err(|error| match error {
         UrlUploadError::Source(error) => error.into(),
@@ -51,7 +51,7 @@ fn open_with_progress(
     bar.tick();
     let console = console.clone();
     Box::pin(async move {
-        let source = TableSource::open_detailed(&url, &options, |name| std::env::var(name).ok()).await?;
+        let source = TableSource::open(&url, &options).await?;
         bar.suspend(|| console.notes(source.notes()));
         match source.size() {
             Some(bytes) => bar.set_length(bytes),

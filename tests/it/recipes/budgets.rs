@@ -23,7 +23,7 @@ async fn a_small_table_is_raced_only_with_a_larger_budget() {
         let training = submit(&cluster.api, "trainings", request).await;
         Vec::from_iter(training["models"].as_array().unwrap().iter().map(|model| model["name"].clone()))
     };
-    assert_eq!(names(json!({})).await, names(json!({"recipe": 2})).await);
+    assert!(!names(json!({})).await.contains(&json!("ensemble")));
     assert!(names(json!({"budget": 2})).await.contains(&json!("ensemble")));
 }
 
@@ -34,7 +34,6 @@ async fn a_budget_that_is_invalid_or_would_be_ignored_is_rejected() {
         json!({"budget": 0}),
         json!({"budget": 101}),
         json!({"budget": 2, "effort": "fast"}),
-        json!({"budget": 2, "recipe": 2}),
         json!({"budget": 2, "effort": "best", "models": models(&["logistic"])}),
     ] {
         let (status, problem) = post(&cluster.api, "trainings", request).await;
@@ -66,7 +65,7 @@ async fn a_time_limit_keeps_the_last_result_and_cancels_the_next() {
     assert_eq!(client.create_training(&result.request).await.unwrap().id, ample.training.id);
     let race = client.get_training(&last).await.unwrap();
     assert_eq!(race.state, State::Cancelled);
-    assert_eq!(client.create_training(&race.to_request("loans").into()).await.unwrap().id, race.id);
+    assert_eq!(client.create_training(&race.to_request("loans")).await.unwrap().id, race.id);
 }
 
 #[test]
@@ -125,12 +124,6 @@ async fn a_time_limit_goes_on_to_larger_budgets_and_delivers_the_best() {
         (repeated.training.id, repeated.request.options.budget),
         (*best, result.request.options.budget)
     );
-
-    // Recipe 4 stops at the default budget.
-    let mut earlier = request.clone();
-    earlier.options.recipe = Some(4);
-    let earlier = client.train_within(&earlier, limit, |_| ()).await.unwrap();
-    assert_eq!(earlier.request.options.budget, Some(1.0));
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("noisy.csv");
@@ -215,7 +208,7 @@ async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
     let expected = train(&plain, fields).await;
     let found = plain.client.train_within(&request, limit, |_| panic!("a smaller budget ran")).await.unwrap();
     assert_eq!((found.training.id, found.request.options.budget), (expected.id, Some(0.3)));
-    assert_eq!(plain.client.list_trainings(&Paging::default()).await.unwrap().items.len(), 1);
+    assert_eq!(plain.client.trainings(&Paging::default()).await.unwrap().items.len(), 1);
 
     let limited = with_table(1).await;
     let result = limited.client.train_within(&request, limit, |_| ()).await.unwrap();
@@ -224,7 +217,7 @@ async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
     assert_eq!(digests_and_metrics(&result.training), digests_and_metrics(&repeated));
     let largest = limited.client.get_training(&expected.id.to_string()).await.unwrap();
     assert_eq!(digests_and_metrics(&largest), digests_and_metrics(&expected));
-    let rungs = limited.client.list_trainings(&Paging::default()).await.unwrap().items.len() as u64;
+    let rungs = limited.client.trainings(&Paging::default()).await.unwrap().items.len() as u64;
     // Each later rung shares the survey and three profiles, and the three fits and the evaluation of at least two models.
     let reused = reused_results(&limited).await;
     assert!(
@@ -277,7 +270,7 @@ async fn the_console_cancels_a_limited_training_after_its_page_is_closed() {
             hyper::Request::post("/train").header("content-type", "application/x-www-form-urlencoded");
         let form = axum::body::Body::from(format!("{LIMITED_FORM}&time_limit={limit}"));
         drop(cluster.api.call(request.body(form).unwrap()).await.unwrap());
-        let id = cluster.client.list_trainings(&Paging::default()).await.unwrap().items[0].id;
+        let id = cluster.client.trainings(&Paging::default()).await.unwrap().items[0].id;
         if stops {
             cluster.stop_first(Duration::ZERO).await;
         }

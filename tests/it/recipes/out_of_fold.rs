@@ -2,7 +2,7 @@
 
 use dml::{
     core::rng,
-    view::{DownloadOptions, Note, TrainingDetails},
+    view::{DownloadOptions, Note, TrainingView},
 };
 use serde_json::{Value, json};
 
@@ -33,8 +33,8 @@ pub(super) async fn with_table(workers: usize) -> TestCluster {
 }
 
 async fn download(cluster: &TestCluster, name: &str, target: &str) -> (Vec<Value>, Vec<Note>) {
-    let mut options = DownloadOptions::default();
-    options.keep = ["id", "weight", target].map(String::from).into();
+    let options =
+        DownloadOptions { keep: ["id", "weight", target].map(String::from).into(), ..Default::default() };
     let (body, notes) =
         cluster.client.download_training_predictions(name, "application/json", &options).await.unwrap();
     let rows: Vec<Value> =
@@ -44,7 +44,7 @@ async fn download(cluster: &TestCluster, name: &str, target: &str) -> (Vec<Value
 }
 
 /// Checks that `metrics` are those of the rows that have a fold.
-fn assert_pooled(rows: &[Value], training: &TrainingDetails, metrics: &Value) {
+fn assert_pooled(rows: &[Value], training: &TrainingView, metrics: &Value) {
     let target = training.target.as_str();
     let (validated, others): (Vec<&Value>, Vec<&Value>) = rows.iter().partition(|row| row["fold"].is_u64());
     assert!(others.len() as u64 >= ROWS / 20 && others.iter().all(|row| row["prediction"].is_null()));
@@ -77,8 +77,7 @@ async fn pooled_predictions_give_the_reported_scores() {
     let holdout = json!({"holdout": 0.3});
     for mut request in [
         json!({"target": "amount", "models": ridge, "validation": holdout}),
-        json!({"target": "amount", "models": ridge, "validation": holdout, "recipe": 1}),
-        json!({"target": "amount", "models": ridge, "validation": folds, "weight": "weight", "recipe": 3}),
+        json!({"target": "amount", "models": ridge, "validation": folds, "weight": "weight"}),
         json!({"target": "amount", "models": ridge, "validation": folds, "time": "day"}),
         json!({"target": "amount", "models": ridge, "fold_column": "weight"}),
         json!({"target": "bad", "models": logistic, "validation": holdout, "threshold": 0.2}),
@@ -120,20 +119,6 @@ async fn any_model_and_an_ensemble_of_members_can_be_named() {
     assert!(Browser(cluster.api.clone()).get("/trainings/pair").await.text.contains(&path));
     let csv = call(&cluster.api, "GET", &format!("/{path}"), &[], "").await;
     assert!(csv.body().starts_with(b"fold,prediction\n"), "{csv:?}");
-}
-
-#[tokio::test]
-async fn a_score_that_is_not_pooled_gets_a_warning() {
-    let cluster = with_table(1).await;
-    let request = json!({
-        "target": "amount", "features": ["a"], "models": models(&["ridge"]), "validation": {"folds": 2}, "recipe": 2,
-    });
-    let training = train(&cluster, request).await;
-    let (_, notes) = download(&cluster, &training.id.to_string(), "amount").await;
-    assert!(
-        notes.len() == 1 && notes[0].warning && notes[0].message.contains("mean of the folds"),
-        "{notes:?}"
-    );
 }
 
 #[tokio::test]

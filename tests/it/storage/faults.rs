@@ -1,8 +1,8 @@
-//! Outages, throttling, damaged objects, and nodes whose settings or versions differ.
+//! Outages, throttling, damaged objects, and nodes whose settings differ.
 
 use std::sync::Arc;
 
-use axum::{Router, http::StatusCode, routing::get};
+use axum::Router;
 use dml::{
     Client, ClientError, Db, Peer, Problem, Registry, Storage, Worker,
     compute::Engine,
@@ -50,7 +50,7 @@ async fn a_training_waits_for_the_end_of_an_outage() {
     let db = db(Some(store.storage("dml")));
     let (_, client) = worker(db.router(), Some(store.storage("dml")));
     try_upload(&client).await.unwrap();
-    let id = client.train(&ridge("houses")).await.unwrap().id.to_string();
+    let id = client.create_training(&ridge("houses")).await.unwrap().id.to_string();
 
     store.state().fault = Some((usize::MAX, 500, "InternalError"));
     assert_problem(try_upload(&client).await, "storage-unavailable", "s3://tables/dml");
@@ -60,9 +60,9 @@ async fn a_training_waits_for_the_end_of_an_outage() {
     // One attempt at a work unit makes at most three requests.
     let has_retried = async || store.state().fault.filter(|(left, ..)| *left < usize::MAX - 7);
     until("a work unit has been released twice", has_retried).await;
-    assert_ne!(client.training(&id).await.unwrap().state, State::Failed);
+    assert_ne!(client.get_training(&id).await.unwrap().state, State::Failed);
     store.state().fault = None;
-    assert_eq!(client.watch(&id, |_| ()).await.unwrap().state, State::Succeeded);
+    assert_eq!(client.watch_training(&id, |_| ()).await.unwrap().state, State::Succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,7 +81,10 @@ async fn throttling_and_corruption_in_transit_are_retried() {
     let (_, client) = worker(fixture.cluster.dbs()[0].router(), Some(storage));
     store.state().fault = Some((2, 503, "SlowDown"));
     store.state().garbled_reads = 2;
-    assert_eq!(super::whole(client.content("houses").await.unwrap()).await, expected);
+    assert_eq!(
+        super::whole(client.content("houses", "application/vnd.apache.arrow.stream").await.unwrap()).await,
+        expected
+    );
     assert_eq!(store.state().garbled_reads, 0);
 }
 
@@ -101,7 +104,11 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
         fixture = fixture.restart(Some(store.storage("dml"))).await;
         let message = format!("s3://tables/{key} {defect}");
         assert_problem(fixture.client.rows("houses", 0, 1).await, "object-damaged", &message);
-        assert_problem(fixture.client.content("houses").await, "object-damaged", &message);
+        assert_problem(
+            fixture.client.content("houses", "application/vnd.apache.arrow.stream").await,
+            "object-damaged",
+            &message,
+        );
         let failed = fixture.train("houses").await;
         assert_eq!(failed.state, State::Failed);
         assert!(format!("{failed:?}").contains(&message), "{failed:#?}");
@@ -118,7 +125,7 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
     let file = store.chunks().into_iter().find(|other| *other != key).unwrap();
     store.state().objects.insert(file.clone(), ("a\n2\n".into(), 0));
     assert_problem(fixture.client.get_file("a.csv", &FileQuery::default()).await, "object-damaged", &file);
-    assert_problem(fixture.client.train(&ridge("file:a.csv")).await, "object-damaged", &file);
+    assert_problem(fixture.client.create_training(&ridge("file:a.csv")).await, "object-damaged", &file);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,12 +138,10 @@ async fn a_node_with_another_setting_is_named_and_stores_nothing() {
     let find_owner = async || store.state().objects.keys().find(|key| key.ends_with("/owner")).cloned();
     let owner = until("the directory exists", find_owner).await;
     elsewhere.state().objects.insert(owner, ("an earlier start".into(), 0));
-    let without_route = Router::new().route("/v1/storage", get(async || StatusCode::NOT_FOUND));
     for (db, storage, text) in [
         (db(None).router(), ours(), "but a db node uses its own disk"),
         (current.router(), Some(store.storage("other")), "but a db node uses s3://tables/dml"),
         (current.router(), Some(elsewhere.storage("dml")), "does not hold this cluster's directory"),
-        (without_route.fallback_service(current.router()), ours(), "upgrade all nodes"),
     ] {
         let (_, client) = worker(db, storage);
         assert_problem(try_upload(&client).await, "storage-misconfigured", text);
@@ -157,7 +162,7 @@ async fn a_restart_with_another_setting_loses_nothing() {
     ] {
         fixture = fixture.restart(storage).await;
         assert_problem(fixture.client.rows("houses", 0, 1).await, "storage-misconfigured", text);
-        assert_problem(fixture.client.train(&ridge("houses")).await, "storage-misconfigured", text);
+        assert_problem(fixture.client.create_training(&ridge("houses")).await, "storage-misconfigured", text);
         fixture.collect().await;
     }
     assert_eq!(store.keys(), keys);

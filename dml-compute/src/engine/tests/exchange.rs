@@ -14,12 +14,13 @@ fn states_and_partials_are_golden() {
     let mut found = Vec::new();
     let mut record = |label: &str, job: &JobSpec, inputs: &MemoryInputs| {
         let engine = Engine::new(Registry::default());
-        let all = exchanged_bytes(job, inputs, |_, _| &engine).concat();
+        let all = exchanged_bytes(job, inputs, &engine).concat();
         found.push((label.to_string(), Digest::of(&all).to_string()[..16].to_string()));
     };
     for (csv, task, target) in [(PENGUINS, Classification, "species"), (HOUSES, Regression, "price")] {
         let mut fixture = Fixture::new(csv, task, target);
         let split = Split::Holdout { seed: 3, fraction: 0.2 };
+        record("survey", &fixture.stage(&Recipe::default(), &Stage::Survey, Split::All), &fixture.inputs);
         record("prepare", &fixture.prepare(split), &fixture.inputs);
         for kind in fixture.engine.registry().algorithms() {
             if !kind.tasks.contains(&task) || !kind.deterministic {
@@ -31,17 +32,6 @@ fn states_and_partials_are_golden() {
             }
             record(kind.name, &fit, &fixture.inputs);
         }
-        let mut shards = fixture.fit("gradient_boosting", split);
-        if let Work::Fit { params, .. } = &mut shards.work {
-            params.0.insert("n_estimators".into(), dml_core::Value::Int(4));
-        }
-        shards.plan = Plan { rounds: 4 * 31, units: 3, fold: true };
-        record("gradient_boosting over shards", &shards, &fixture.inputs);
-        if let Work::Fit { params, .. } = &mut shards.work {
-            let by_depth = [("max_depth", 6), ("max_leaves", 64), ("min_samples_leaf", 1)];
-            params.0.extend(by_depth.map(|(name, value)| (name.into(), dml_core::Value::Int(value))));
-        }
-        record("the same by depth", &shards, &fixture.inputs);
 
         let models = vec![(fixture.model("gradient_boosting", split), split)];
         let work = Work::Evaluate { problem: fixture.problem.clone(), models };
@@ -61,43 +51,41 @@ fn states_and_partials_are_golden() {
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 
-const GOLDEN: [(&str, &str); 38] = [
-    ("prepare", "634f3cc87ea561af"),
-    ("decision_tree", "c21d8ad2a8d85bce"),
-    ("gaussian_nb", "462bcf882961aba4"),
-    ("gradient_boosting", "7e440ee8c79c179d"),
-    ("logistic", "dd413edb2ab58cee"),
-    ("random_forest", "e7124ba92653dde4"),
-    ("bernoulli_nb", "b714cc0c27b32c9f"),
-    ("extra_trees", "d0a7a6273ac3bdf0"),
-    ("knn_classifier", "dd8a032171133a98"),
-    ("linear_svm", "cadf59f4e183f1c9"),
-    ("multinomial_nb", "41786620105b75cb"),
-    ("neural_network", "32c0e8eb067db759"),
-    ("ridge_classifier", "1e623a493ea3fb07"),
-    ("sgd_classifier", "80fac71558892fc4"),
-    ("text_linear", "1ca23fa1415f5c6f"),
-    ("gradient_boosting over shards", "d94d4fc87980d3ec"),
-    ("the same by depth", "8de61b19ed910ce3"),
-    ("evaluate", "d0c68fb655608f60"),
-    ("halving", "e6d8659a546e104e"),
-    ("prepare", "9da102e14eefd2ce"),
-    ("decision_tree", "56e981c55daa16e0"),
-    ("gradient_boosting", "7633ba43b7e21bb1"),
-    ("linear", "ea5ec6a63c628f20"),
-    ("random_forest", "1b4cec7bf22f57e2"),
-    ("ridge", "5dbc78de87368042"),
-    ("elastic_net", "3a5b165c9726cf8b"),
-    ("extra_trees", "e5f3fafcd4a254ac"),
-    ("glm", "7141b1b5c62186ea"),
-    ("knn_regressor", "7916e5b2cadc2af5"),
-    ("lasso", "30e6130cc82e0b98"),
-    ("linear_svr", "199c4a6d14f1e40c"),
-    ("neural_network", "8aa9919468dbba07"),
-    ("sgd_regressor", "e730601a8619cff7"),
-    ("text_linear", "33dfcf41473b7457"),
-    ("gradient_boosting over shards", "b141c48d84eb9a3a"),
-    ("the same by depth", "f9718549a945d988"),
-    ("evaluate", "8f5e5c5044cbdb4f"),
-    ("halving", "295459c2c5e86d6b"),
+const GOLDEN: [(&str, &str); 36] = [
+    ("survey", "86ba3c604cc47d25"),
+    ("prepare", "87c2756e96d5c78f"),
+    ("decision_tree", "ac22edab5e99db88"),
+    ("gaussian_nb", "a0416261c64ff256"),
+    ("gradient_boosting", "2686bf21f88af8ec"),
+    ("logistic", "4c9b1f314cea768a"),
+    ("random_forest", "82cb31258bc8c4df"),
+    ("bernoulli_nb", "470ebea10a856731"),
+    ("extra_trees", "797db34bf2c42400"),
+    ("knn_classifier", "d44c4ec5fcb40d2d"),
+    ("linear_svm", "17b3889f1b1764b2"),
+    ("multinomial_nb", "73b636100b9b559b"),
+    ("neural_network", "3eba20971b8bc761"),
+    ("ridge_classifier", "45039ef8a9327c19"),
+    ("sgd_classifier", "7686956bcb287c94"),
+    ("text_linear", "45895fb748116ee6"),
+    ("evaluate", "9eec63593d65e6be"),
+    ("halving", "01c4dfdfe72e886b"),
+    ("survey", "b7909700532d35a5"),
+    ("prepare", "a3d8e97ebc204bd7"),
+    ("decision_tree", "658790fab4804d71"),
+    ("gradient_boosting", "d3cce713dfcecaac"),
+    ("linear", "f0323fcbe98b4375"),
+    ("random_forest", "85ce9bc86d0e2931"),
+    ("ridge", "6f613399f69c67c4"),
+    ("elastic_net", "cc7c0353f3ba6dd6"),
+    ("extra_trees", "df2212f5547bd123"),
+    ("glm", "bf4580cda3bbed3e"),
+    ("knn_regressor", "916fb3888eee0e96"),
+    ("lasso", "9ba7e3474c9e2522"),
+    ("linear_svr", "9da6c3cce9fb054a"),
+    ("neural_network", "5f0eda61f27a142d"),
+    ("sgd_regressor", "d1f029d3b433c954"),
+    ("text_linear", "8483e877218ff5ac"),
+    ("evaluate", "06f6ca8a6b1acd84"),
+    ("halving", "28094773e0171188"),
 ];

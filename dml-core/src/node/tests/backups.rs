@@ -1,18 +1,17 @@
 //! Tests of the placement of work units: backups, sequential jobs and the chunks that workers have read.
 
 use super::{classes::from_both_nodes, net::TestCluster, *};
-use crate::{Recipe, level::FeatureLevel, resources::WorkerResources};
+use crate::{Recipe, resources::WorkerResources};
 
-/// Returns the claim extension of an idle worker.
-fn idle(speed: u32) -> Extension {
-    let level = Some(FeatureLevel::CURRENT);
-    let resources = WorkerResources { slots: 1, speed: Some(speed), level, ..Default::default() };
-    Extension { resources: Some(resources), takes_backups: true, ..Extension::default() }
+/// Returns the claim of an idle worker.
+fn idle(name: &str, slots: u32, wait_ms: u64, speed: u32) -> Request {
+    let resources = WorkerResources { slots: 1, speed: Some(speed), ..Default::default() };
+    Request::Claim(Claim { resources, wait_ms, takes_backups: true, ..Claim::new(name, slots) })
 }
 
 /// Sends a claim that waits, and returns its ticket.
 fn wait_for_work(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Ticket {
-    net.send_extended(node, claim(name, 1, 20_000), idle(speed))
+    net.send(node, idle(name, 1, 20_000, speed))
 }
 
 fn granted(net: &mut TestCluster, ticket: Ticket) -> Option<Lease> {
@@ -27,21 +26,32 @@ fn take(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Lease {
 
 /// Reports a result and asks for the job's next round, which it returns.
 fn finish(net: &mut TestCluster, node: u8, lease: Lease, speed: Option<u32>) -> Option<Lease> {
-    let extension = Extension { continuation: Some(Continuation { speed }), ..Extension::default() };
-    let ticket = net.send_extended(node, success_report(lease), extension);
+    let Request::Report(report) = success_report(lease) else { panic!("not a report") };
+    let ticket =
+        net.send(node, Request::Report(Report { continuation: Some(Continuation { speed }), ..report }));
     granted(net, ticket)
 }
 
 fn is_lost(net: &mut TestCluster, node: u8, name: &str, lease: Lease) -> bool {
-    net.request(node, Request::Renew { worker: name.into(), leases: vec![lease] })
+    net.request(node, Request::Renew { worker: name.into(), leases: vec![lease], resources: None })
         == Response::Lost(vec![lease])
 }
 
-/// Creates a training whose first job has this plan.
-fn submit(net: &mut TestCluster, prepare: Plan) {
-    let mut training = training(&[SINGLE_UNIT], 0);
-    training.spec.prepare = prepare;
-    net.create(1, Body::Training(training));
+/// Creates a training whose only open job is a fit with this plan.
+fn submit(net: &mut TestCluster, fit: Plan) {
+    submit_at(net, 1, fit);
+}
+
+/// Like [`submit`], at any node. Returns the training's ID.
+fn submit_at(net: &mut TestCluster, node: u8, fit: Plan) -> Digest {
+    let (id, _) = net.create(node, Body::Training(training(&[fit], 0)));
+    for role in ["survey", "prepare/0"] {
+        let Response::Work(work) = net.request(node, claim("scanner", 1, 0)) else { panic!("no work") };
+        assert_eq!(work[0].spec.role, role);
+        assert_eq!(net.request(node, success_report(work[0].lease)), Response::Done);
+    }
+    net.request(node, Request::Leave { worker: "scanner".into(), dead: false });
+    id
 }
 
 #[test]
@@ -68,8 +78,7 @@ fn an_overdue_unit_gets_one_backup_and_the_first_result_counts() {
 fn of_the_jobs_with_several_units_and_rounds_only_a_forecast_gets_backups() {
     for forecast in [None, Some(crate::ForecastOptions::new(7))] {
         from_both_nodes(|net, node| {
-            let mut recipe = Recipe::new(crate::Effort::Fast);
-            recipe.forecast.clone_from(&forecast);
+            let recipe = Recipe { forecast: forecast.clone(), ..Recipe::default() };
             let mut training = training(&[SINGLE_UNIT], 0);
             training.spec.models[0].params = recipe.apply(&training.spec.models[0].params);
             training.spec.prepare = Plan { rounds: 2, units: 2, fold: true };
@@ -91,7 +100,7 @@ fn a_backup_takes_over_the_lease_of_a_dead_worker() {
         submit(net, Plan::sequential(1));
         take(net, node, "slow", 100);
         // The owner learns a worker's speed from its claims.
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let fast = wait_for_work(net, node, "fast", 300);
         net.advance(1);
         let backup = granted(net, fast).unwrap();
@@ -120,7 +129,7 @@ fn a_sequential_job_moves_to_a_faster_worker_once_that_wins_a_round() {
     from_both_nodes(|net, node| {
         submit(net, Plan::sequential(9));
         let slow = take(net, node, "slow", 100);
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let waiting = wait_for_work(net, node, "fast", 300);
         net.advance(1);
         let late = granted(net, waiting).unwrap();
@@ -143,7 +152,7 @@ fn a_fit_with_assistants_gets_no_backup() {
         submit(net, Plan::sequential(9));
         let first = take(net, node, "slow", 100);
         finish(net, node, first, None).unwrap();
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let waiting = wait_for_work(net, node, "fast", 300);
         net.advance(5);
         assert_eq!(granted(net, waiting), None);
@@ -155,7 +164,6 @@ fn a_later_scan_gives_each_worker_the_chunks_that_it_has_surveyed() {
     from_both_nodes(|net, node| {
         let mut training = training(&[SINGLE_UNIT], 0);
         training.spec.prepare.units = 3;
-        training.spec.models[0].params = Recipe::default().apply(&Params::default());
         net.create(1, Body::Training(training));
         for lease in ["a", "b", "c"].map(|name| take(net, node, name, 100)) {
             finish(net, node, lease, None);
@@ -180,7 +188,6 @@ fn a_new_owner_learns_from_the_leases_which_worker_has_which_chunks() {
     net.create(1, Body::Dataset(sample_dataset(0)));
     let mut training = training(&[SINGLE_UNIT], 0);
     training.spec.prepare.units = 3;
-    training.spec.models[0].params = Recipe::default().apply(&Params::default());
     net.create(1, Body::Training(training));
     let leases = ["a", "b", "c"].map(|name| (name, take(&mut net, 1, name, 100)));
     net.kill(1);
@@ -199,9 +206,7 @@ fn an_overdue_unit_gets_a_backup_after_a_handover() {
     let mut net = TestCluster::new(2);
     net.create(1, Body::Dataset(sample_dataset(0)));
     net.partition(&[1]);
-    let mut training = training(&[SINGLE_UNIT], 0);
-    training.spec.prepare = Plan { rounds: 1, units: 2, fold: true };
-    let (id, _) = net.create(2, Body::Training(training));
+    let id = submit_at(&mut net, 2, Plan { rounds: 1, units: 2, fold: true });
     let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 2, name, 100));
     let waiting = wait_for_work(&mut net, 1, "c", 100);
     net.partition(&[]);
@@ -220,7 +225,7 @@ fn a_lease_that_a_renewal_has_brought_gets_a_backup_if_other_units_are_finished(
     submit(&mut net, Plan { rounds: 1, units: 2, fold: true });
     let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 1, name, 100));
     finish(&mut net, 1, quick, None);
-    net.send_extended(2, claim("a", 0, 0), idle(100));
+    net.send(2, idle("a", 0, 0, 100));
     net.kill(1);
     assert!(!is_lost(&mut net, 2, "b", stalled));
     let waiting = wait_for_work(&mut net, 2, "a", 100);
@@ -233,7 +238,6 @@ fn a_lease_that_a_renewal_has_brought_gets_a_backup_if_other_units_are_finished(
 fn survey_with_a_straggler(net: &mut TestCluster, node: u8) -> Ticket {
     let mut training = training(&[SINGLE_UNIT], 0);
     training.spec.prepare.units = 2;
-    training.spec.models[0].params = Recipe::default().apply(&Params::default());
     net.create(1, Body::Training(training));
     let [quick, _] = ["near", "far"].map(|name| take(net, node, name, 100));
     finish(net, node, quick, None);

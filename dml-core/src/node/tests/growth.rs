@@ -2,13 +2,13 @@
 
 use super::{net::*, *};
 use crate::{
-    Effort, FeatureLevel, Recipe,
+    Effort, Recipe,
     digest_summary::resource_digest,
-    record::{Metadata, Names},
+    record::{Annotation, Names},
 };
 
 fn named(table: u8, name: &str) -> Request {
-    Request::Create { body: Body::Dataset(sample_dataset(table)), name: Some(name.into()) }
+    Request::create(Body::Dataset(sample_dataset(table)), Some(name.into()))
 }
 
 fn find(net: &mut TestCluster, kind: RecordKind, text: &str) -> Option<Digest> {
@@ -26,7 +26,8 @@ fn uncompressed(net: &TestCluster) -> Vec<usize> {
 
 /// Sends a request, applies its writes to `disk`, and returns the work that it assigns.
 fn write(node: &mut Node, disk: &mut BTreeMap<Digest, Record>, request: Request) -> Option<Assignment> {
-    let mut effects = node.handle(SECOND, Event::Request { ticket: 1, request, time_ms: 1 });
+    let mut effects =
+        node.handle(SECOND, Event::Request { ticket: 1, request, authority: Authority::Cluster, time_ms: 1 });
     effects.extend(node.handle(SECOND, Event::Persisted(node.write_seq)));
     let mut assigned = None;
     for effect in effects {
@@ -41,8 +42,8 @@ fn write(node: &mut Node, disk: &mut BTreeMap<Digest, Record>, request: Request)
 
 #[test]
 fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
-    let first_recipe = training(&[SINGLE_UNIT; 2], 0);
-    let mut best = first_recipe.clone();
+    let fast = training(&[SINGLE_UNIT; 2], 0);
+    let mut best = fast.clone();
     best.spec.validation = Validation::Folds(3);
     best.spec
         .models
@@ -50,7 +51,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         .for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
     let spec = StudySpec {
         training: training(&[], 0).spec,
-        spaces: Vec::new(),
+        spaces: spaces(),
         strategy: study::Strategy::Random,
         trials: 1,
         reduction: 4,
@@ -59,7 +60,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         search: SINGLE_UNIT,
     };
     for (body, failing) in [
-        (Body::Training(first_recipe), ""),
+        (Body::Training(fast), ""),
         (Body::Training(best.clone()), ""),
         (Body::Training(best), "fit/0/1"),
         (Body::Study(Study { spec, priority: 0, stops: 0 }), ""),
@@ -68,7 +69,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         let mut node = TestNode::new().node;
         let mut disk = BTreeMap::new();
         write(&mut node, &mut disk, named(0, "table"));
-        write(&mut node, &mut disk, Request::Create { body, name: None });
+        write(&mut node, &mut disk, Request::create(body, None));
         while let Some(unit) = write(&mut node, &mut disk, claim("w", 1, 0)) {
             let failure = report(unit.lease, WorkOutcome::Failed("bad input".into()));
             let outcome = if unit.spec.role == failing { failure } else { success_report(unit.lease) };
@@ -105,7 +106,7 @@ fn scans_and_lookups_decode_no_archive() {
         net.advance(15);
     }
     assert_eq!(find(&mut net, RecordKind::Training, "x"), Some(ids[0]));
-    assert_eq!(net.extensions[&net.tickets].bearers, ids[..16]);
+    assert_eq!(net.request(2, Request::Bearers { name: "x".into() }), Response::Bearers(ids[..16].into()));
     assert_eq!(net.nodes[&1].catalog.find(RecordKind::Training, "x", None).len(), 16);
     let model = ids[0].child("fit/0/0");
     assert_eq!(find(&mut net, RecordKind::Model, "x/tree"), Some(model));
@@ -115,7 +116,7 @@ fn scans_and_lookups_decode_no_archive() {
         Request::List { kind: RecordKind::Model, after: None, limit: 9, search: Some("y".into()) },
     );
     assert!(
-        matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 4)
+        matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 5)
     );
     assert_eq!(net.request(1, Request::Leases { id: ids[0] }), Response::Leases(Vec::new()));
     assert_eq!(uncompressed(&net), [21; 3]);
@@ -134,27 +135,19 @@ fn a_name_stays_with_its_resource_however_many_follow() {
 }
 
 #[test]
-fn edits_and_metadata_are_compacted_once_all_nodes_can() {
+fn overridden_edits_and_replaced_metadata_are_dropped() {
     let mut net = TestCluster::new(2);
     net.request(1, named(0, "table"));
     for day in 0..=40_usize {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
-        let marks = if day == 0 { 0 } else { 3 };
-        assert_eq!(names(&net, 2).0.len(), 3 + marks + 2 * day);
-        for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
-            let peer = net.nodes.get_mut(&1).unwrap().peers.get_mut(&NodeId::new(2)).unwrap();
-            peer.level = Some(if day < 40 { FeatureLevel::UNSTATED } else { FeatureLevel::CURRENT });
-            net.request(1, named(0, &name));
+        for annotation in [Annotation::Edit(edit.clone()), Annotation::notes(&[day])] {
+            net.request(1, Request::annotate(Body::Dataset(sample_dataset(0)), annotation));
         }
+        let names = names(&net, 2);
+        assert_eq!(Vec::from_iter(names.metadata().edits()), [edit]);
+        assert_eq!(names.metadata().notes::<Vec<usize>>(), [day]);
     }
-    let names = names(&net, 2);
-    assert_eq!(
-        names.0.len(),
-        9,
-        "the creation with its time, the name, an edit with its two marks and its counter, the notes and the marker"
-    );
-    assert_eq!(names.metadata().notes::<Vec<u32>>(), [40]);
     net.assert_converged(2);
 }
 
@@ -164,28 +157,35 @@ fn removed_names_are_forgotten_only_when_no_write_can_be_missing() {
     let id = body.id();
     let restore = |net: &mut TestCluster, names: Names| {
         let restored = vec![Record { names, ..Record::new(body.clone()) }];
-        net.send_extended(1, named(0, ""), Extension { restored, ..Extension::default() });
+        net.send(1, Request::Create(Create { restored, ..Create::new(body.clone(), Some(String::new())) }));
     };
-    let mut history = Names([(String::new(), 1), ("always".into(), 1)].into());
+    let with_name = |name: &str, at| {
+        let mut names = Names { created_ms: Some(1), ..Names::default() };
+        names.assign(name.into(), at);
+        names
+    };
+    let mut history = with_name("always", 1);
     for day in 2000..4100 {
-        history.0.extend([(format!("day {day}"), day), (format!("!-day {day}"), day)]);
+        let name = format!("day {day}");
+        history.assign(name.clone(), day);
+        history.remove(&name);
     }
     let mut net = TestCluster::new(2);
     restore(&mut net, history);
     net.partition(&[2]);
     net.send(2, named(0, "right"));
     net.send(1, named(0, "left"));
-    assert!(names(&net, 1).0.len() > 4200);
+    assert!(names(&net, 1).known().count() > 2100);
 
     net.partition(&[]);
     net.advance(90);
     net.request(1, named(0, "healed"));
     net.assert_converged(2);
-    assert!(names(&net, 2).0.len() < 1100);
+    assert!(names(&net, 2).known().count() < 550);
     assert_eq!(Vec::from_iter(names(&net, 2).all()), ["always", "healed", "left", "right"]);
 
     // A snapshot brings a forgotten name back with its own time, so that it overtakes no later bearer.
-    restore(&mut net, Names([(String::new(), 1), ("day 2000".into(), 2000)].into()));
+    restore(&mut net, with_name("day 2000", 2000));
     net.assert_converged(2);
     assert_eq!(names(&net, 2).assigned_at("day 2000"), Some(2000));
     assert_eq!(find(&mut net, RecordKind::Dataset, "right"), Some(id));

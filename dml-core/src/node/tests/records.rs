@@ -7,10 +7,12 @@ fn responses_wait_for_durability() {
     let body = Body::Dataset(sample_dataset(0));
     let id = sample_dataset(0).id();
     // Repeating a plain name would count as another creation.
-    let notes = crate::record::Metadata::notes_name(&[1]);
-    let create = || Request::Create { body: body.clone(), name: Some(notes.clone()) };
-    let creation = ("!@created=db-000000000001.100000001".into(), 0x1_0000_0001);
-    let names = crate::record::Names([(notes.clone(), 1000), ("".into(), 1000), creation].into());
+    let notes = crate::record::Annotation::notes(&[1]);
+    let create = || Request::annotate(body.clone(), notes.clone());
+    let mut names = crate::record::Names::default();
+    names.set_created_ms(1000);
+    names.annotate(&notes, 1000);
+    names.add_creation(NodeId::new(1), 0x1_0000_0001, true);
     let record = Record { names, ..Record::new(body.clone()) };
     let persist = Effect::Persist { write: 1, records: vec![(id, Some(record))] };
     assert_eq!(fixture.send(create()), (1, vec![persist]));
@@ -28,12 +30,12 @@ fn a_training_and_its_first_jobs_are_one_write() {
     let mut fixture = TestNode::new();
     let training = training(&[SINGLE_UNIT], 0);
     let requested = Training { stops: 3, ..training.clone() };
-    let create = || Request::Create { body: Body::Training(requested.clone()), name: None };
+    let create = || Request::create(Body::Training(requested.clone()), None);
     assert_eq!(fixture.refusal(create()), not_found("dataset", sample_dataset(0).id()));
     fixture.create(Body::Dataset(sample_dataset(0)), "t");
     let (_, effects) = fixture.send(create());
     let [Effect::Persist { write: 2, records }] = effects.as_slice() else { panic!("{effects:?}") };
-    let mut ids = vec![training.spec.id(), training.spec.id().child("prepare/0")];
+    let mut ids = vec![training.spec.id(), training.spec.id().child("survey")];
     ids.sort_unstable();
     assert_eq!(records.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
     assert_eq!(
@@ -54,17 +56,17 @@ fn create_ignores_progress_and_checks_dependencies() {
     let predict = fixture.create(Body::Job(job.clone()), "p");
     assert_eq!(fixture.job(predict), &Job::new(job.spec));
     let Body::Job(job) = prediction(Digest::of(b"nothing"), 1) else { panic!("it is a job") };
-    let create = Request::Create { body: Body::Job(job.clone()), name: None };
+    let create = Request::create(Body::Job(job.clone()), None);
     assert_eq!(fixture.refusal(create), not_found("model", Digest::of(b"nothing")));
     let orphan = Job::new(JobSpec { parent: Some(Digest::MIN), ..job.spec });
-    let create = Request::Create { body: Body::Job(orphan), name: None };
+    let create = Request::create(Body::Job(orphan), None);
     assert_eq!(fixture.refusal(create), not_found("training", Digest::MIN));
 }
 
 #[test]
 fn names_are_optional_and_limited_in_size() {
     let mut fixture = TestNode::new();
-    let create = |name: Option<String>| Request::Create { body: Body::Dataset(sample_dataset(0)), name };
+    let create = |name: Option<String>| Request::create(Body::Dataset(sample_dataset(0)), name);
     fixture.request(create(None));
     assert_eq!(
         fixture.node.record(&sample_dataset(0).id()).expect("the entry exists").names.created_ms(),
@@ -73,6 +75,9 @@ fn names_are_optional_and_limited_in_size() {
     fixture.request(create(Some(String::new())));
     assert_eq!(fixture.node.record(&sample_dataset(0).id()).unwrap().names.latest(), None);
     assert_eq!(fixture.refusal(create(Some("x".repeat(257 << 10)))), Refusal::TooManyNames);
+    let notes = crate::record::Annotation::Notes("x".repeat(257 << 10));
+    let annotate = Request::annotate(Body::Dataset(sample_dataset(0)), notes);
+    assert_eq!(fixture.refusal(annotate), Refusal::TooManyNames);
 }
 
 #[test]
@@ -130,7 +135,7 @@ fn pagination_lists_each_entry_once_despite_equal_timestamps() {
     let mut after = None;
     loop {
         let list = Request::List { kind: RecordKind::Dataset, after, limit: 3, search: None };
-        let Some(Response::Page { entries, next }) = fixture.request(list) else { panic!("a page") };
+        let Some(Response::Page { entries, next, .. }) = fixture.request(list) else { panic!("a page") };
         seen.extend(entries.iter().map(|entry| entry.id));
         after = next;
         // Deleting the cursor's entry between pages does not break pagination.
@@ -162,7 +167,7 @@ fn lists_are_searched_by_name() {
     let mut list = |kind, text: &str, after, limit| {
         let search = Some(text.into());
         match fixture.request(Request::List { kind, after, limit, search }) {
-            Some(Response::Page { entries, next }) => {
+            Some(Response::Page { entries, next, .. }) => {
                 (entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), next)
             }
             other => panic!("no page: {other:?}"),
@@ -197,7 +202,7 @@ fn models_are_paginated_across_trainings() {
         let mut after = None;
         loop {
             let list = Request::List { kind: RecordKind::Model, after, limit, search: None };
-            let Some(Response::Page { entries, next }) = fixture.request(list) else { panic!("a page") };
+            let Some(Response::Page { entries, next, .. }) = fixture.request(list) else { panic!("a page") };
             assert!(entries.len() <= limit);
             seen.extend(entries.iter().map(|entry| entry.id));
             after = next;
@@ -216,7 +221,7 @@ fn models_are_paginated_across_trainings() {
 
 #[test]
 fn watch_reports_each_change() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let Some(Response::Family { version, entries }) = fixture.request(watch(id, 0)) else {
         panic!("expected a watch response")
     };
@@ -304,18 +309,18 @@ fn deleted_training_loses_its_jobs_and_can_be_recreated() {
         not_found("record", Digest::MIN)
     );
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![lease]))
     );
     assert_eq!(fixture.refusal(success_report(lease)), not_found("job", lease.slot.job));
     fixture.create(Body::Training(training(&[SINGLE_UNIT], 0)), "again");
-    let prepare = spec.jobs_of(id, 0)[0];
+    let survey = spec.jobs_of(id, 0)[0];
     assert_eq!(
-        [id, prepare].map(|id| fixture.node.record(&id).expect("the entry exists").life),
+        [id, survey].map(|id| fixture.node.record(&id).expect("the entry exists").life),
         [3, 1],
         "a child is removed with its root"
     );
-    assert_eq!(fixture.step().map(|lease| lease.slot.job), Some(prepare));
+    assert_eq!(fixture.step().map(|lease| lease.slot.job), Some(survey));
 }
 
 #[test]
@@ -338,7 +343,7 @@ fn resource_in_use_cannot_be_deleted() {
 
 #[test]
 fn blobs_are_discarded_after_durable_removal_and_grace_period() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let lease = fixture.step().expect("there is work");
     fixture.send(Request::Delete { id, name: None });
     fixture.now += 100 * SECOND;
@@ -355,7 +360,7 @@ fn blobs_are_discarded_after_durable_removal_and_grace_period() {
 
 #[test]
 fn blob_that_is_referenced_again_is_kept() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let first = fixture.step().expect("there is work");
     fixture.request(Request::Delete { id, name: None });
     fixture.now += 59 * SECOND;
@@ -384,7 +389,7 @@ fn cancelled_training_resumes_when_resubmitted() {
     assert_eq!(fixture.request(Request::Cancel { id }), Some(Response::Done));
     assert_eq!(fixture.claim(1), []);
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![lease]))
     );
     // A late result is accepted, but schedules no further work.

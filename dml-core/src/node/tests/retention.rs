@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use super::{net::TestCluster, *};
 use crate::{
     ledger::{Actor, Key, Namespace},
-    record::Metadata,
+    record::Annotation,
     retention::{self, LedgerState, Marks, Policy, RecordChange, RunHistory, RunStamp, Target},
 };
 
@@ -26,20 +26,17 @@ fn table(n: u8) -> Body {
     Body::Dataset(sample_dataset(n))
 }
 
-/// Creates a resource through a node, as an earlier version does if there is no actor.
+/// Creates a resource through a node. Without an actor, it has no marks.
 fn create(net: &mut TestCluster, at: u8, body: Body, name: &str, actor: Option<&Actor>) -> Digest {
     let id = body.id();
-    let retention = actor.map(|actor| RecordChange::Mark(Marks::created_by(actor)));
-    let request = Request::Create { body, name: Some(name.into()) };
-    let ticket = net.send_extended(at, request, Extension { retention, ..Extension::default() });
+    let marks = actor.map(Marks::created_by);
+    let ticket = net.send(at, Request::Create(Create { marks, ..Create::new(body, Some(name.into())) }));
     assert!(matches!(net.replies[&ticket], Response::Created { .. }));
     id
 }
 
 fn apply(net: &mut TestCluster, (id, change): (Digest, RecordChange)) -> bool {
-    let request = change.request(id);
-    let ticket = net.send_extended(1, request.value, request.extension);
-    net.replies[&ticket] == Response::Done
+    net.request(1, Request::Retain { id, change }) == Response::Done
 }
 
 /// Plans on the first node. The runs of `w` that started before 5,000 have expired.
@@ -80,13 +77,9 @@ fn a_use_an_edit_or_a_restore_stops_a_planned_removal() {
     let outdated = plan(&net, &Policy::Cleanup);
     assert_eq!(outdated.len(), 3);
     assert!(apply(&mut net, (ids[0], RecordChange::Mark(Marks::used_by(&user("hr"))))));
-    net.request(2, Request::Create { body: table(1), name: Some(Metadata::edit_name("tag")) });
+    net.request(2, Request::annotate(table(1), Annotation::Edit("tag".into())));
     let restored = vec![net.nodes[&1].record(&ids[2]).unwrap().clone()];
-    net.send_extended(
-        1,
-        Request::Create { body: table(2), name: None },
-        Extension { restored, ..Extension::default() },
-    );
+    net.send(1, Request::Create(Create { restored, ..Create::new(table(2), None) }));
     assert!(!outdated.into_iter().any(|removal| apply(&mut net, removal)));
     assert!(plan(&net, &Policy::Cleanup).is_empty());
 }
@@ -159,23 +152,21 @@ fn a_prune_spares_other_owners_recent_uses_and_the_meaning_of_names() {
 }
 
 #[test]
-fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
+fn a_tombstone_keeps_the_marks_and_lasts_only_a_minute() {
     for nodes in [1, 3] {
         let mut net = TestCluster::with(Settings::default(), nodes);
         let deleted = create(&mut net, 1, table(1), "b", None);
         net.request(1, Request::Delete { id: deleted, name: None });
         let id = create(&mut net, 1, table(0), "a", Some(&run("w", 7)));
         let removal = plan(&net, &Policy::Cleanup).remove(0);
-        // A node that drops the extension removes nothing.
-        net.request(1, removal.1.clone().request(id).value);
         let live = net.nodes[&1].record(&id).unwrap().names.clone();
         assert!(apply(&mut net, removal));
         let dead = &net.nodes[&1].record(&id).unwrap().names;
-        for (mark, at) in
-            [(r#"{"temporary":"workflow:hr:w"}"#, 7), (r#"{"origin":1000}"#, 1000), (r#""changed""#, 1000)]
-        {
-            assert_eq!([live.0[&format!("!@mark={mark}")], dead.0[&format!("!@seen={mark}")]], [at, at]);
+        assert_eq!(live.marks.temporary_creators().map(|(_, at)| at).collect::<Vec<_>>(), [7]);
+        for mark in [retention::Mark::Origin(1000), retention::Mark::Changed] {
+            assert_eq!(live.marks.time(&mark), Some(1000));
         }
+        assert_eq!(dead.removed_marks, Marks::of(&live));
         net.advance(45);
         assert_eq!((net.holders(id).len(), net.holders(deleted).len()), (0, usize::from(nodes)));
     }
@@ -202,14 +193,13 @@ fn resolves(net: &mut TestCluster, name: &str, body: &Body) -> bool {
 
 /// Marks a resource, as a training, a study, a prediction, a task or a registration does with its inputs.
 fn mark_used(net: &mut TestCluster, at: u8, body: Body) {
-    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(body.id());
-    let ticket = net.send_extended(at, request.value, request.extension);
-    assert_eq!(net.replies[&ticket], Response::Done);
+    let change = RecordChange::Mark(Marks::used_by(&user("hr")));
+    assert_eq!(net.request(at, Request::Retain { id: body.id(), change }), Response::Done);
 }
 
 fn edit(net: &mut TestCluster, at: u8, body: Body) {
-    let name = Some(Metadata::edit_name(&format!("tag {at}")));
-    assert_eq!(net.request(at, Request::Create { body, name }), Response::Done);
+    let edit = Annotation::Edit(format!("tag {at}"));
+    assert_eq!(net.request(at, Request::annotate(body, edit)), Response::Done);
 }
 
 fn add_name(net: &mut TestCluster, at: u8, body: Body) {
@@ -270,9 +260,9 @@ fn a_use_that_the_plan_has_observed_does_not_undo_the_removal() {
 #[test]
 fn a_use_is_durable_before_it_is_acknowledged_in_a_partition() {
     let mut node = partitioned_table().nodes.remove(&3).unwrap();
-    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(table(0).id());
-    let event = Event::Request { ticket: 9, request: request.value, time_ms: 0 };
-    node.ingest_extended(node.now, Extended::new(event, request.extension));
+    let request =
+        Request::Retain { id: table(0).id(), change: RecordChange::Mark(Marks::used_by(&user("hr"))) };
+    node.ingest(node.now, Event::Request { ticket: 9, request, authority: Authority::Cluster, time_ms: 0 });
     let done = Effect::Reply(9, Response::Done);
     assert!(!node.act().contains(&done));
     assert!(node.handle(node.now, Event::Persisted(node.write_seq)).contains(&done));
@@ -287,7 +277,7 @@ fn a_resource_that_outlives_a_prune_keeps_what_it_depends_on() {
         let (dataset, training) = dataset_and_training();
         let spec = StudySpec {
             training: TrainingSpec { models: Vec::new(), ..training.as_training().unwrap().spec.clone() },
-            spaces: Vec::new(),
+            spaces: spaces(),
             strategy: study::Strategy::Random,
             trials: 1,
             reduction: 1,
@@ -301,8 +291,9 @@ fn a_resource_that_outlives_a_prune_keeps_what_it_depends_on() {
         net.run_workers(&[1]);
         assert!(apply(&mut net, (ids[1], RecordChange::Mark(retention::Mark::Study(ids[2]).into()))));
         let model = net.nodes[&1].catalog.finished_models(ids[1])[0];
-        let inputs = Metadata::inputs_name(&BTreeMap::from([("model_id", model)]));
-        create(&mut net, 1, bodies[3].clone(), &inputs, None);
+        let inputs = Annotation::inputs(&BTreeMap::from([("model_id", model)]));
+        let response = net.request(1, Request::annotate(bodies[3].clone(), inputs));
+        assert!(matches!(response, Response::Created { .. }));
 
         net.partition(&[3]);
         edit(&mut net, 3, bodies[edited].clone());
@@ -375,16 +366,18 @@ fn a_prune_yields_to_a_use_at_an_earlier_node() {
 }
 
 #[test]
-fn the_counters_of_uses_are_golden() {
+fn a_removal_records_the_counters_of_uses() {
     let mut net = TestCluster::new(1);
     let id = create(&mut net, 1, table(0), "sales", None);
-    let entry = |net: &TestCluster, name: &str| net.nodes[&1].record(&id).unwrap().names.0[name];
     edit(&mut net, 1, table(0));
     edit(&mut net, 1, table(0));
-    assert_eq!(entry(&net, "!@used=db-000000000001.100000002"), 0x1_0000_0003);
+    let counter = crate::record::Counter::Node(NodeId::new(1), 0x1_0000_0002);
+    let counters = crate::record::Counters::from(vec![(counter, 0x1_0000_0003)]);
+    assert_eq!(net.nodes[&1].record(&id).unwrap().names.uses, counters);
     prune(&mut net);
-    let names = ["!@deleted=use.db-000000000001.100000002", "!@deleted=use.changed", "!@deleted=uses"];
-    assert_eq!(names.map(|name| entry(&net, name)), [0x1_0000_0003, 1001, 2]);
+    let deletions = &net.nodes[&1].record(&id).unwrap().names.deletions;
+    assert_eq!(deletions.uses, retention::Uses { counters, changed_ms: 1001 });
+    assert_eq!(deletions.removed_life, 2);
 }
 
 #[test]
@@ -422,9 +415,8 @@ fn two_prunes_that_meet_yield_to_a_use_that_neither_has_observed() {
         net.partition(&[2]);
         net.advance(20);
         assert!(net.nodes[&1].catalog.body(&id).is_some());
-        let request = net.nodes[&2].summarize(id).unwrap().removal().request(id);
-        let ticket = net.send_extended(2, request.value, request.extension);
-        assert_eq!(net.replies[&ticket], Response::Done);
+        let change = net.nodes[&2].summarize(id).unwrap().removal();
+        assert_eq!(net.request(2, Request::Retain { id, change }), Response::Done);
 
         net.partition(&[3]);
         if is_used {

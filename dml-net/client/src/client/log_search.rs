@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use dml_core::ErrorCode;
-use dml_net_protocol::{compile_once, format::parse_duration, problem::Problem, routes::LOG_SEARCH};
+use dml_net_protocol::{compile_once, format::parse_duration, routes::LOG_SEARCH};
 use dml_net_transport::telemetry::log_search::{LogQuery, LogResults};
 use hyper::header::{self, HeaderValue};
 use tokio::time::Instant;
@@ -22,17 +21,7 @@ impl Client {
     ///
     /// Nodes that do not respond are not an error: check [`LogResults::nodes`].
     pub async fn search_logs(&self, query: &LogQuery) -> Result<LogResults, ClientError> {
-        let mut client = self.clone();
-        for _ in 0..self.workers.len().max(1) {
-            match client.post(LOG_SEARCH, query).await {
-                // This worker is of an older version, which lacks the route.
-                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotFound) => {
-                    client.workers.rotate_left(1)
-                }
-                outcome => return outcome,
-            }
-        }
-        Err(Problem::not_found("no reachable worker supports log search: upgrade at least one").into())
+        self.post(LOG_SEARCH, query).await
     }
 
     /// Returns a follower that yields the result of `query`, and then each later matching line exactly once.

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::{escape, query},
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,
@@ -123,11 +123,8 @@ impl Client {
         version: u64,
         expect: Option<u64>,
     ) -> Result<NamedVersion, ClientError> {
-        json(
-            self.send_json(Method::PUT, &alias_path(name, alias), &literal!(NewAlias { version, expect }))
-                .await?,
-        )
-        .await
+        json(self.send_json(Method::PUT, &alias_path(name, alias), &NewAlias { version, expect }).await?)
+            .await
     }
 
     /// Removes an alias. Its history remains.
@@ -148,10 +145,5 @@ impl Client {
     /// Returns all aliases of a registered model with their histories, including removed ones.
     pub async fn aliases(&self, name: &str) -> Result<Vec<AliasView>, ClientError> {
         Ok(self.get::<Page<AliasView>>(&format!("{}/aliases", path(name, None))).await?.items)
-    }
-
-    /// Grants or revokes the use of a registered model for another owner, or for everyone if `reader` is `*`.
-    pub async fn share_model(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
-        self.set_reader("registry", name, reader, is_granted).await.map(drop)
     }
 }

@@ -8,11 +8,11 @@ use std::sync::{Mutex, MutexGuard};
 use axum::body::Bytes;
 use dml_core::{
     ErrorCode,
-    node::{Extended, Request, Response},
+    node::{Call, Request, Response},
 };
 use dml_net_protocol::{
     problem::Problem,
-    routes::{BatchResponses, EXTENDED_BATCH, MAX_BATCH},
+    routes::{BATCH, BatchResponses, MAX_BATCH},
 };
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use tokio::sync::oneshot;
@@ -23,12 +23,12 @@ use super::{Link, RETRY_TIMEOUT};
 /// reports.
 const MAX_IN_FLIGHT: usize = 2;
 
-type BatchedResponse = Result<Extended<Response>, Problem>;
+type BatchedResponse = Result<Response, Problem>;
 
 /// Requests waiting for the next batch.
 #[derive(Default)]
 pub(super) struct BatchQueue {
-    waiting: Vec<(Extended<Request>, oneshot::Sender<BatchedResponse>)>,
+    waiting: Vec<(Call, oneshot::Sender<BatchedResponse>)>,
     in_flight: usize,
 }
 
@@ -39,15 +39,15 @@ impl Link {
     /// the node could not process it.
     pub(super) async fn report_batched(
         &self,
-        report: &Extended<Request>,
-        claim: Option<Extended<Request>>,
-    ) -> (Option<BatchedResponse>, Option<Extended<Response>>) {
+        report: &Request,
+        claim: Option<Request>,
+    ) -> (Option<BatchedResponse>, Option<Response>) {
         let (reply, report_response) = oneshot::channel();
         let (claim_reply, claim_response) = oneshot::channel();
         let starts_sender = {
             let mut queue = lock(&self.shared.queue);
-            queue.waiting.push((report.clone(), reply));
-            queue.waiting.extend(claim.map(|claim| (claim, claim_reply)));
+            queue.waiting.push((Call::of_cluster(report.clone()), reply));
+            queue.waiting.extend(claim.map(|claim| (Call::of_cluster(claim), claim_reply)));
             let starts_sender = queue.in_flight < MAX_IN_FLIGHT;
             queue.in_flight += usize::from(starts_sender);
             starts_sender
@@ -79,7 +79,7 @@ async fn send_batches(link: Link) {
         };
         let (requests, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let body = Bytes::from(serde_json::to_vec(&requests).expect("requests have string keys"));
-        let rpc = RpcRequest::post(EXTENDED_BATCH, JSON, body);
+        let rpc = RpcRequest::post(BATCH, JSON, body);
         let responses = link.call(&rpc, RETRY_TIMEOUT).await.ok();
         let responses: BatchResponses =
             responses.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();

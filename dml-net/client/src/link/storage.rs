@@ -8,10 +8,10 @@ use std::{
 
 use axum::body::Bytes;
 use dml_core::{
-    Body, Digest, Feature, Record,
+    Body, Digest, Record,
     job::Progress,
-    ledger::Actor,
-    node::{Extended, Extension, PrefixRef, Request, Response},
+    node::{Authority, Create, PrefixRef, Request, Response},
+    record::Annotation,
 };
 use dml_net_protocol::{
     compile_once,
@@ -23,7 +23,6 @@ use dml_net_transport::{
     storage::Storage,
 };
 use futures_util::future::join_all;
-use hyper::StatusCode;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{IDLE_TIMEOUT, Link, LinkError, RETRY_TIMEOUT};
@@ -146,26 +145,28 @@ impl Link {
         }
     }
 
-    /// Adds an annotation to an existing record, with the rights of `user`.
+    /// Adds an annotation to an existing record, with the rights of `authority`.
     #[doc(hidden)]
     pub async fn annotate(
         &self,
         id: Digest,
-        annotation: String,
-        user: Option<Actor>,
-    ) -> Result<Extended<Response>, LinkError> {
+        annotation: Annotation,
+        authority: Authority,
+    ) -> Result<Response, LinkError> {
         let deleted = || Problem::not_found(format!("{} has just been deleted", id.short()));
         let record = self.record(id).await?.ok_or_else(deleted)?;
-        let mut extension = Extension::default();
-        extension.prefix = prefixes_of(&record).pop().map(PrefixRef::Existing);
-        extension.owner = record.owner().map(Into::into);
-        extension.user = user;
+        let prefix = prefixes_of(&record).pop().map(PrefixRef::Existing);
+        let owner = record.owner().map(Into::into);
         let mut body = record.body.ok_or_else(deleted)?;
         if let Body::Job(job) = &mut body {
             // Otherwise the db node would first fetch all results.
             job.progress = Progress::default();
         }
-        self.ask_extended(&Extended::new(Request::Create { body, name: Some(annotation) }, extension)).await
+        self.ask_for(
+            authority,
+            Request::Create(Create { owner, prefix, ..Create::annotated(body, annotation) }),
+        )
+        .await
     }
 
     /// Writes a work unit's predictions under the prefix of the batch prediction `id`, if it has one. Returns the blob
@@ -191,9 +192,6 @@ impl Link {
         let cached = self.shared.storage.target.lock().expect("lock poisoned").clone();
         if let Some((_, target)) = cached.filter(|(at, _)| at.elapsed() < TARGET_TTL) {
             return Ok(target);
-        }
-        if let Some(node) = self.node_without(Feature::ObjectStorage).await {
-            return Err(outdated(&node).into());
         }
         // A db node that has just started may still be creating its directory.
         let deadline = Instant::now() + storage.retry_timeout;
@@ -248,11 +246,8 @@ impl Link {
     async fn storage_statuses(&self, storage: &Storage) -> Result<Vec<StorageStatus>, Problem> {
         let nodes = self.lock().possibly_active();
         let probes = nodes.iter().map(async |node| {
-            let (code, bytes) = call(&node.peer, &RpcRequest::get(STATUS), IDLE_TIMEOUT).await.ok()?;
+            let (_, bytes) = call(&node.peer, &RpcRequest::get(STATUS), IDLE_TIMEOUT).await.ok()?;
             let name = node.peer.address().map_or("a db node".into(), |at| format!("the db node at {at}"));
-            if code == StatusCode::NOT_FOUND {
-                return Some(Err(outdated(&name)));
-            }
             let theirs = match serde_json::from_slice::<Option<StorageStatus>>(&bytes).ok()? {
                 Some(status) if status.url == storage.url() => return Some(Ok(status)),
                 Some(status) => status.url,
@@ -277,10 +272,6 @@ async fn checked_target(storage: &Storage, statuses: Vec<StorageStatus>) -> Resu
         return Err(storage.wrong_location(&directory));
     }
     Ok(UploadTarget { directory, max_pause: status.max_pause })
-}
-
-fn outdated(node: &str) -> Problem {
-    misconfigured(format!("{node} runs a version that cannot use an object store: upgrade all nodes first"))
 }
 
 fn prefixes_of(record: &Record) -> Vec<String> {

@@ -12,7 +12,7 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
     literal,
-    view::{Collection, DeploymentView, NameQuery, Paging, PredictionDetails, TaskQuery, TrainingView},
+    view::{Collection, DeploymentView, NameQuery, Paging, PredictionView, TaskQuery, TrainingView},
 };
 use maud::html;
 
@@ -41,14 +41,14 @@ pub(super) fn router() -> Router {
 
 async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
     let newest = Paging::newest(MAX_CHOICES);
-    let names = literal!(NameQuery { stale: true, limit: Some(MAX_CHOICES), ..NameQuery::default() });
+    let names = NameQuery { stale: true, limit: Some(MAX_CHOICES), ..NameQuery::default() };
     let limit = RECENT_ITEMS.to_string();
     let recent = [("limit", limit.as_str())];
     let recent_tasks = literal!(TaskQuery { limit: Some(RECENT_ITEMS), ..TaskQuery::default() });
     let (trainings, datasets, predictions, deployments, registered, tasks) = tokio::join!(
         client.trainings(&newest),
         client.datasets(&newest),
-        client.annotated_page::<PredictionDetails>(Collection::Predictions, &recent),
+        client.annotated_page::<PredictionView>(Collection::Predictions, &recent),
         client.deployments(&names),
         model_suggestions(&client),
         client.tasks(&recent_tasks),

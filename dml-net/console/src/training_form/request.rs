@@ -3,7 +3,6 @@
 use std::{str::FromStr, time::Duration};
 
 use bytesize::ByteSize;
-use dml_compute::plan::FitFields;
 use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, ForecastOptions, Params, Task, Value};
 use dml_net_protocol::{
@@ -111,7 +110,7 @@ impl<'a> FormFields<'a> {
             return Err(Self::invalid("budget", "a number"));
         }
         let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
-        let mut options = FitOptions::from_fields(FitFields {
+        let mut options = FitOptions {
             // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
             effort: self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?,
             budget,
@@ -126,7 +125,6 @@ impl<'a> FormFields<'a> {
             positive: self.column("positive"),
             monotone: constraints
                 .map_err(|_| Self::invalid("monotone", "COLUMN=up or COLUMN=down on each line"))?,
-            recipe: self.read("recipe", "a version number")?,
             formats: self.get("formats").map(formats).transpose()?,
             default_formats: InputFormats::default(),
             requires: self.requirements()?,
@@ -137,7 +135,7 @@ impl<'a> FormFields<'a> {
             validation: self.validation()?,
             seed: self.read("seed", "a non-negative integer")?,
             priority: self.read("priority", "an integer")?,
-        });
+        };
         options.features = self.features(columns, &options)?;
         Ok(options)
     }
@@ -364,15 +362,17 @@ mod tests {
             ("positive", ""),
         ]);
         let request = training_request(&form, &COLUMNS).unwrap();
-        let mut expected = FitOptions::default();
-        expected.features = Some(vec!["day".into()]);
-        expected.effort = Some(Effort::Best);
-        expected.weight = Some("w".into());
-        expected.time = Some("day".into());
-        expected.gap = "8w".parse().ok();
-        expected.timezone = Some("Europe/Oslo".into());
-        expected.text = [" a".to_string(), "b".to_string()].into();
-        expected.threshold = Some(Threshold::Fixed(0.3));
+        let expected = FitOptions {
+            features: Some(vec!["day".into()]),
+            effort: Some(Effort::Best),
+            weight: Some("w".into()),
+            time: Some("day".into()),
+            gap: "8w".parse().ok(),
+            timezone: Some("Europe/Oslo".into()),
+            text: [" a".to_string(), "b".to_string()].into(),
+            threshold: Some(Threshold::Fixed(0.3)),
+            ..Default::default()
+        };
         assert_eq!((request.models, request.options), (Vec::new(), expected));
     }
 

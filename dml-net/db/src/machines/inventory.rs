@@ -11,9 +11,8 @@ use dml_core::{
 use dml_net_protocol::{
     clock::cluster_time,
     json::Json,
-    literal,
     problem::Problem,
-    view::{MachineRole, MachineView, MachinesView, NodeDetails, NodeView, Role},
+    view::{MachineRole, MachineView, MachinesView, NodeView, Role},
 };
 use dml_net_transport::identity::machines::{MachineList, MachineRecord, MachineToken, Profile};
 use tokio::time::timeout;
@@ -55,11 +54,11 @@ impl Inventory {
             let id = other.member.id.to_string();
             nodes.push(NodeView::db(&id, Some(other.member.address), other.health, 0, other.age));
         }
-        let workers = db.state.inbox.ask_extended(Request::Workers.into());
+        let workers = db.state.inbox.ask(Request::Workers);
         let (workers, tokens) = tokio::join!(workers, timeout(TOKENS_TIMEOUT, list_tokens(db)));
-        let workers = workers.and_then(NodeDetails::workers);
+        let workers = workers.and_then(NodeView::workers);
         let workers = workers.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?;
-        nodes.extend(workers.into_iter().map(|worker| worker.node));
+        nodes.extend(workers);
         Ok(Self { list: db.state.machines.list.get(), nodes, tokens: tokens.ok().flatten() })
     }
 
@@ -121,7 +120,7 @@ impl Inventory {
             addresses.extend(node.and_then(|node| node.address.clone()));
         }
         let inviter = machine.invitation.and_then(|invitation| self.list.machine_of_token(&invitation));
-        literal!(MachineView {
+        MachineView {
             id: machine.node.clone(),
             name: machine.name().into(),
             role: machine.role,
@@ -134,7 +133,7 @@ impl Inventory {
             active,
             last_seen_ms: if active { Some(now_ms) } else { observed.max(reported) },
             invited_by: inviter.map(|(_, inviter)| inviter.name().into()),
-        })
+        }
     }
 }
 
@@ -156,7 +155,7 @@ async fn list_tokens(db: &Db) -> Option<Vec<TokenEntry>> {
     let mut after = None;
     loop {
         let request = Request::List { kind: RecordKind::Token, after, limit: 1000, search: None };
-        let Ok(Response::Page { entries, next }) = dispatch(db, request).await else { return None };
+        let Ok(Response::Page { entries, next, .. }) = dispatch(db, request).await else { return None };
         tokens.extend(entries.into_iter().filter_map(|entry| {
             let label = entry.record.names.latest().unwrap_or_default().into();
             Some(TokenEntry { id: entry.id, label, token: entry.record.body?.into_token()? })

@@ -6,7 +6,7 @@ use dml_core::{Metric, Remedy, training::State};
 use super::validation_report;
 use crate::{
     format::evaluated_rows,
-    view::{NewValidation, Note, TrainingDetails},
+    view::{NewValidation, Note, TrainingView},
 };
 
 /// The code of the note that a submission has taken the name of an earlier training or study.
@@ -32,15 +32,12 @@ pub(crate) fn without_remedy(note: &Note) -> Note {
 }
 
 /// Returns the notes on a training. `word` is as for [`with_remedy`].
-pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
-    // A worker of an earlier release does not send these.
-    let mut absent = metric_notes(training);
-    absent.retain(|note| training.notes.iter().all(|sent| sent.code != note.code));
-    training.notes.iter().chain(&absent).map(|note| with_remedy(note, word)).collect()
+pub fn training_notes(training: &TrainingView, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
+    training.notes.iter().map(|note| with_remedy(note, word)).collect()
 }
 
 /// Returns advice on how to read or improve the metrics of a training.
-pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
+pub fn metric_notes(training: &TrainingView) -> Vec<Note> {
     let mut notes = Vec::new();
     for model in &training.models {
         if let Some(report) =
@@ -94,7 +91,7 @@ mod tests {
         });
         let training = json!({
             "id": id, "name": "t-y", "state": "succeeded", "progress": 1, "task": "regression", "dataset": id,
-            "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0, "created_ms": 0,
+            "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0, "created_ms": 0, "recipe": 1,
             "models": models,
         });
         let notes = metric_notes(&serde_json::from_value(training).unwrap());

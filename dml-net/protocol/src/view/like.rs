@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{NewEnsemble, NewModel, NewRequirements, NewValidation, TimeLimit, TrainingRequest};
-use crate::Literal;
 
 dml_compute::with_recipe_fields! {
     /// The fields of a training that replace those of a model's request. The others keep that request's values.
@@ -68,6 +67,9 @@ dml_compute::with_recipe_fields! {
         until: Option<String>,
         /// The column with the time of day, if `time` has only the date.
         time_of_day: Option<String>,
+        #[serde(rename = "recipe")]
+        #[schemars(skip)]
+        _recipe: Option<dml_compute::plan::internal::CurrentRecipe>,
     }
 }
 
@@ -91,8 +93,7 @@ impl From<TrainingOverrides> for TrainingRequest {
 }
 
 /// A request that trains like an existing model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RepeatedRequest {
     /// The model or training that is repeated, as an ID or as `NAME@NUMBER`.
     pub model: String,

@@ -46,7 +46,6 @@ mod reading;
 mod registry;
 mod retraining;
 mod run;
-mod scheduling;
 mod space;
 #[cfg(feature = "compute")]
 mod study;
@@ -62,9 +61,9 @@ mod workflow;
 use std::{net::SocketAddr, time::Duration};
 
 use dml_core::{
-    Column, Digest, Scope,
+    Digest, Requirements, WorkerResources,
     lease::WorkUnit,
-    node::{Holder, LeaseInfo, WorkerInfo},
+    node::{Holder, LeaseInfo, Response, WorkerInfo},
     routing::ReplicaState,
     swim::Health,
 };
@@ -72,9 +71,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::secret::Secret;
-
-pub use crate::compat::view::*;
 pub use activity::{
     Bottleneck, DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample,
 };
@@ -96,8 +92,8 @@ pub use dml_compute::forecast::{
 };
 #[cfg(feature = "compute")]
 pub use dml_compute::plan::{
-    FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
-    ParamSetting, Range, SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
+    FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation, ParamSetting, Range,
+    SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
 };
 pub use dml_core::ledger::Quota;
 pub use drift::{ColumnDrift, DriftBin, DriftPoint, DriftView};
@@ -121,18 +117,17 @@ pub use login::{LoginView, NewSession, SessionView, UserView};
 pub use machine::{MachineRole, MachineView, MachinesView};
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
-pub use model::{FeatureView, ModelDetails, ModelView};
+pub use model::{FeatureView, ModelView};
 #[cfg(feature = "compute")]
 pub use model_comparison::{ComparisonRequest, ModelComparison};
 #[cfg(feature = "compute")]
-pub use owner::{TokenDetails, TokenRequest};
+pub use owner::{TokenRequest, TokenView};
 pub use page::{Page, Paging};
 #[cfg(feature = "compute")]
 pub use predict_options::PredictOptions;
 #[cfg(feature = "compute")]
 pub use prediction::{
-    NewEvaluation, NewPrediction, OnlinePredictions, PredictedRows, PredictionDetails, PredictionInputs,
-    PredictionRequest, PredictionView, RowsToPredict,
+    NewEvaluation, OnlinePredictions, PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
 };
 pub use prediction_log::{
     Decay, LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
@@ -156,45 +151,24 @@ pub use retraining::{
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
 };
-pub use scheduling::{NodeDetails, RoutingDetails};
 pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 #[cfg(feature = "compute")]
-pub use study::{StudyDetails, StudyView, TrialsView};
+pub use study::{StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
-    DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions, TablePreview,
-    TimeSpellings, UploadOptions, failed_rows,
+    DatasetView, DownloadOptions, EvaluationView, InputFormats, InputSignature, Note, NoteList, ReadOptions,
+    TablePreview, TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]
 #[doc(hidden)]
 pub use time_limit::TimeLimitUpdate;
 #[cfg(feature = "compute")]
-pub use training::{PeriodView, SelectionView, TrainedView, TrainingDetails, TrainingView, report};
+pub use training::{PeriodView, SelectionView, TrainedView, TrainingView, report};
 pub use workflow::{
     BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
     WorkflowCheck, WorkflowVersionView, WorkflowView,
 };
-
-/// A dataset.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct DatasetView {
-    /// The ID, which is the digest of the content.
-    pub id: Digest,
-    /// The most recently assigned name.
-    pub name: Option<String>,
-    /// The number of rows.
-    pub rows: u64,
-    /// The stored size in bytes.
-    pub bytes: u64,
-    /// The name, type, missing value count and statistics of each column.
-    pub columns: Vec<Column>,
-    /// The upload time, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The number of replicas. Present only in the response to an upload.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub replicas: Option<u32>,
-}
 
 /// A resource that still exists under other names after one of its names was deleted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -227,37 +201,6 @@ pub struct RowsView {
     pub total: u64,
 }
 
-/// The basic fields of a `TokenRequest`.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewToken {
-    /// A human-readable label for the token's owner or purpose.
-    pub label: String,
-    /// The permissions that the token grants.
-    pub scope: Scope,
-    /// The lifetime, such as `30d`, `12h`, `90m` or `60s`. By default, the token never expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires_in: Option<String>,
-}
-
-/// A token.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct TokenView {
-    /// The ID, which is derived from the secret's digest and does not reveal the secret.
-    pub id: Digest,
-    /// A human-readable label for the token's owner or purpose.
-    pub label: Option<String>,
-    /// The permissions that the token grants.
-    pub scope: Scope,
-    /// The creation time, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The expiry time, in milliseconds since the Unix epoch.
-    pub expires_ms: Option<u64>,
-    /// The secret. Returned only when the token is created.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub secret: Option<Secret>,
-}
-
 /// A request to revoke a certificate.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -276,7 +219,7 @@ pub struct RevocationView {
     pub created_ms: u64,
 }
 
-/// A node of the cluster.
+/// A node of the cluster, with its resources if it is a worker.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NodeView {
     /// The node's unique name.
@@ -312,6 +255,18 @@ pub struct NodeView {
     /// The disk usage of a db node. Absent if the node did not report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub disk: Option<DiskView>,
+    /// The labels, slots and memory of an active worker. Absent if the node did not report them.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub resources: Option<WorkerResources>,
+    /// Set if a db node's disk takes more than a second for a small write. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub slow_disk: bool,
+    /// Set if the responding db node cannot reach any holder of some resource, or cannot rule that out. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub lacks_resources: bool,
+    /// Set with `lacks_resources` if the audit trail and the prediction logs are complete all the same. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub has_all_logs: bool,
 }
 
 /// The disk usage of a db node.
@@ -342,6 +297,10 @@ impl NodeView {
             pieces: None,
             repeated: None,
             disk: None,
+            resources: None,
+            slow_disk: false,
+            lacks_resources: false,
+            has_all_logs: false,
         }
     }
 
@@ -349,6 +308,11 @@ impl NodeView {
     pub fn worker(info: WorkerInfo) -> Self {
         let timed_out = info.age_ms >= WORKER_TIMEOUT_MS && info.health.is_active();
         let health = if timed_out { Health::Failed } else { info.health };
+        let resources = info.resources.filter(|_| health.is_active()).map(|(resources, _)| resources);
+        // The leases include work granted since the report. The report includes cancelled work that has
+        // no lease but is still computing.
+        let busy =
+            resources.as_ref().map_or(info.leases, |stated| info.leases.max(stated.busy).min(stated.slots));
         Self {
             id: info.worker,
             role: Role::Worker,
@@ -356,14 +320,25 @@ impl NodeView {
             active: health.is_active(),
             state: state_name(health).into(),
             slots: info.capacity,
-            busy: info.leases,
+            busy,
             data: 0,
             age_ms: info.age_ms,
             under_replicated: None,
             pieces: None,
             repeated: None,
             disk: None,
+            resources,
+            slow_disk: false,
+            lacks_resources: false,
+            has_all_logs: false,
         }
+    }
+
+    /// Returns the workers in a db node's response, or `None` if it is not a list of workers.
+    #[doc(hidden)]
+    pub fn workers(response: Response) -> Option<Vec<Self>> {
+        let Response::Workers(workers) = response else { return None };
+        Some(workers.into_iter().map(Self::worker).collect())
     }
 }
 
@@ -392,7 +367,7 @@ pub enum Role {
     Worker,
 }
 
-/// The replicas, owner and leases of a resource.
+/// The replicas, owner and leases of a resource, and the requirements of its waiting jobs.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RoutingView {
     /// The ID of the requested resource.
@@ -410,6 +385,9 @@ pub struct RoutingView {
     pub holders: Vec<HolderView>,
     /// The current leases on its work units.
     pub leases: Vec<LeaseView>,
+    /// The distinct requirements of the unfinished jobs that no worker is running. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub waiting: Vec<Requirements>,
 }
 
 /// A db node that holds a replica of a resource.

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use dml_core::{
-    Body, Digest, ErrorCode, Feature, RecordKind, Scope, Token,
+    Body, Digest, ErrorCode, RecordKind, Scope, Token,
     ledger::{DEFAULT_OWNER, Key, Namespace, check_owner},
     node::{RecordEntry, Request, Response},
-    record::Metadata,
+    record::Annotation,
 };
 use dml_net_protocol::{
     clock::now,
@@ -17,7 +17,7 @@ use dml_net_protocol::{
     format::parse_duration,
     problem::Problem,
     secret::Secret,
-    view::{Page, Paging, TokenDetails, TokenRequest, TokenView},
+    view::{Page, Paging, TokenRequest, TokenView},
 };
 use dml_net_transport::identity::admin_proof::Credential;
 
@@ -41,7 +41,7 @@ impl Credentials<'_> {
         idempotency: &IdempotencyKey,
         credential: Option<Credential>,
         new: TokenRequest,
-    ) -> Result<TokenDetails, Problem> {
+    ) -> Result<TokenView, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
         let owner = new.owner.as_deref();
@@ -53,7 +53,6 @@ impl Credentials<'_> {
         let is_limited = !deployments.is_empty();
         if is_limited {
             dml_net_worker::audit::note("deployments", deployments.join(", "));
-            cx.worker.link.require(Feature::DeploymentTokens).await?;
         }
         let created = now();
         let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
@@ -75,20 +74,26 @@ impl Credentials<'_> {
                 expires.map(millis),
             ),
         };
-        let view = TokenView {
+        let mut view = TokenView {
             id: token.id(),
             label: Some(label.clone()),
             scope: token.scope,
             created_ms: millis(created),
             expires_ms: token.expires_ms,
             secret: Some(secret),
+            owner: Some(owner.unwrap_or(DEFAULT_OWNER).into()),
+            notes: Vec::new(),
+            deployments: deployments.clone(),
         };
         // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
         // latest name is the one that is displayed.
-        let annotation = owner.map(Metadata::owner_name);
-        let limit = is_limited.then(|| Metadata::deployments_name(&deployments));
-        for name in annotation.iter().chain(&limit).chain(&key).chain([&label]) {
-            let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
+        let body = || Body::Token(token.clone());
+        let of_owner = owner.map(|owner| Annotation::Owner(owner.into()));
+        let limit = is_limited.then(|| Annotation::Deployments(deployments.clone()));
+        let mut creates =
+            Vec::from_iter(of_owner.into_iter().chain(limit).map(|it| Request::annotate(body(), it)));
+        creates.extend(key.iter().chain([&label]).map(|name| Request::create(body(), Some(name.clone()))));
+        for create in creates {
             db_request_as(&cx, create, credential.clone()).await?;
         }
         // A concurrent request may have used the same key. Both may then delete their tokens, which is better
@@ -99,15 +104,14 @@ impl Credentials<'_> {
             db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
             return Err(already_created(id));
         }
-        let mut details = details(view, owner, deployments);
         if !new.scope.is_join() && !is_limited {
-            details.notes.extend(token_warning(&cx, owner).await);
+            view.notes.extend(token_warning(&cx, owner).await);
         }
-        Ok(details)
+        Ok(view)
     }
 
     /// Returns a page of tokens, newest first.
-    pub async fn tokens(&self, user: &Requester, paging: &Paging) -> Result<Page<TokenDetails>, Problem> {
+    pub async fn tokens(&self, user: &Requester, paging: &Paging) -> Result<Page<TokenView>, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
         let (entries, end) = fetch_page(&cx, RecordKind::Token, paging).await?;
@@ -129,11 +133,12 @@ async fn find_by_key(cx: &Context, key: &str, own: Option<Digest>) -> Result<Opt
     let mut after = None;
     loop {
         let request = Request::List { kind: RecordKind::Token, after, limit: 1000, search: None };
-        let Response::Page { entries, next } = db_request(cx, request).await? else {
+        let Response::Page { entries, next, .. } = db_request(cx, request).await? else {
             return Err(unexpected_response());
         };
-        let found =
-            entries.iter().find(|entry| Some(entry.id) != own && entry.record.names.0.contains_key(key));
+        let found = entries
+            .iter()
+            .find(|entry| Some(entry.id) != own && entry.record.names.assigned_at(key).is_some());
         if found.is_some() || next.is_none() {
             return Ok(found.map(|entry| entry.id));
         }
@@ -156,20 +161,22 @@ pub(crate) fn require_authentication(cx: &Context) -> Result<(), Problem> {
     cx.worker.options.guarded.then_some(()).ok_or_else(|| Problem::of(ErrorCode::NoCertificates, detail))
 }
 
-fn view(entry: RecordEntry) -> Option<TokenDetails> {
+fn view(entry: RecordEntry) -> Option<TokenView> {
     let label = entry.record.names.latest().map(Into::into);
     let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
-    let view =
-        TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
     let metadata = entry.record.names.metadata();
-    Some(details(view, metadata.owner(), metadata.deployments()))
-}
-
-fn details(view: TokenView, owner: Option<&str>, deployments: Vec<String>) -> TokenDetails {
-    let mut details = TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()));
-    details.deployments = deployments;
-    details
+    Some(TokenView {
+        id: entry.id,
+        label,
+        scope,
+        created_ms: entry.created_ms,
+        expires_ms,
+        secret: None,
+        owner: Some(metadata.owner().unwrap_or(DEFAULT_OWNER).into()),
+        notes: Vec::new(),
+        deployments: metadata.deployments(),
+    })
 }
 
 fn check_invitation(new: &TokenRequest) -> Result<(), Problem> {

@@ -2,15 +2,12 @@
 
 use dml_compute::table::{InputFormats, Note, TimeSpellings};
 use dml_core::{
-    Dataset, Digest,
+    Digest,
     node::{RecordEntry, Response},
-    record::Metadata,
+    record::Annotation,
 };
 use dml_net_client::link::LinkError;
-use dml_net_protocol::{
-    problem::Problem,
-    view::{DatasetDetails, DatasetView},
-};
+use dml_net_protocol::{problem::Problem, view::DatasetView};
 
 use crate::{
     Context,
@@ -20,25 +17,25 @@ use crate::{
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
 pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
 
-pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetDetails, Problem> {
+pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetView, Problem> {
     let entries = fetch_family(cx, id).await?;
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     let formats = entry.record.names.metadata().formats();
     let time_spellings = entry.record.names.metadata().time_spellings();
-    let mut details = DatasetDetails::new(view(entry, cx.own()).ok_or_else(unexpected_response)?, notes);
+    let mut details = view(entry, cx.own()).ok_or_else(unexpected_response)?;
+    details.notes = notes;
     details.formats = formats;
     details.time_spellings = time_spellings;
     Ok(details)
 }
 
+/// Describes a dataset as a list shows it, without its notes and formats.
 pub(crate) fn view(entry: RecordEntry, own: &str) -> Option<DatasetView> {
-    let name = entry.record.names.latest_for(own);
-    let created_ms = entry.record.names.created_ms();
-    let dataset = entry.record.body?.into_dataset()?;
-    let bytes = dataset.bytes();
-    let Dataset { rows, columns, .. } = dataset;
-    Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
+    let mut view = DatasetView::new(entry.id, entry.record.body?.into_dataset()?);
+    view.name = entry.record.names.latest_for(own);
+    view.created_ms = entry.record.names.created_ms();
+    Some(view)
 }
 
 pub(super) fn notes_json(notes: &[Note]) -> String {
@@ -46,13 +43,11 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
 }
 
 pub(crate) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Result<(), Problem> {
-    let annotation = Metadata::notes_name(notes);
-    annotate(cx, id, annotation).await
+    annotate(cx, id, Annotation::notes(notes)).await
 }
 
 pub(crate) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
-    let annotation = Metadata::formats_name(formats);
-    annotate(cx, id, annotation).await
+    annotate(cx, id, Annotation::formats(formats)).await
 }
 
 pub(super) async fn record_time_spellings(
@@ -60,7 +55,7 @@ pub(super) async fn record_time_spellings(
     id: Digest,
     spellings: &TimeSpellings,
 ) -> Result<(), Problem> {
-    annotate(cx, id, Metadata::time_spellings_name(spellings)).await
+    annotate(cx, id, Annotation::time_spellings(spellings)).await
 }
 
 /// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].

@@ -13,18 +13,14 @@ use dml_compute::table::{
     TimeSpellings, ValueFormat,
 };
 use dml_core::{
-    Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
+    Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope,
     ledger::{Namespace, Stamp},
     node::Response,
     retention::Marks,
 };
 use dml_net_client::link::Upload;
 use dml_net_protocol::{
-    format::counted,
-    ledger::Consistency,
-    problem::Problem,
-    routes::FILE_PREFIX,
-    view::{DatasetDetails, DatasetView},
+    format::counted, ledger::Consistency, problem::Problem, routes::FILE_PREFIX, view::DatasetView,
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::{BoxFuture, FutureExt, Shared, join_all};
@@ -57,7 +53,7 @@ pub(crate) async fn resolve_dataset(
     cx: &Context,
     text: &str,
     model: Option<&ModelReader>,
-) -> Result<DatasetDetails, Problem> {
+) -> Result<DatasetView, Problem> {
     let Some(file) = text.strip_prefix(FILE_PREFIX) else {
         return fetch(cx, resolve_id(cx, RecordKind::Dataset, text).await?).await;
     };
@@ -95,7 +91,7 @@ impl TableImport {
         cx: &Context,
         file: &str,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         if self.takes_file_name() {
@@ -112,7 +108,7 @@ impl TableImport {
         bytes: ByteStream,
         is_json: bool,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         self.of_upload(cx, bytes, move |bytes| ready(Ok(TableUpload::new(bytes, is_json))), key).await
     }
 
@@ -123,7 +119,7 @@ impl TableImport {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let destination = cx.worker.link.begin_upload().await?;
         let quota = StorageQuota::of_new_records(cx).await?;
         let permit = cx.upload_permits.acquire().await?;
@@ -158,11 +154,6 @@ impl TableImport {
             is_typed = false;
             time_spellings = source.time_spellings(false);
             (notes, formats) = source.inherit(&dataset, notes, &formats);
-        }
-        // An earlier node would make the name of a zone part of the IDs of its trainings.
-        let unnamed = formats.without_time_zones();
-        if unnamed != formats && cx.worker.link.node_without(Feature::Recipe5).await.is_some() {
-            formats = unnamed;
         }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
@@ -248,19 +239,9 @@ impl TableImport {
             kept.push(note);
         }
         if stored.notes != kept {
-            match record_notes(cx, id, &kept).await {
-                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
-                    let message = "these notes were not stored, because this dataset has been uploaded \
-                                   with too many others";
-                    notes.push(Note::info("notes-not-stored", message));
-                }
-                recorded => recorded?,
-            }
+            record_notes(cx, id, &kept).await?;
         }
-        let mut details = DatasetDetails::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
-        details.formats = formats;
-        details.time_spellings = time_spellings;
-        Ok(details)
+        Ok(DatasetView { replicas: Some(replicas), notes, formats, time_spellings, ..stored })
     }
 }
 
@@ -295,7 +276,7 @@ async fn replacement_warning(cx: &Context, name: &str) -> Result<Option<Note>, P
         Err(problem) if problem.status < 500 => return Ok(None),
         Err(problem) => return Err(problem),
     };
-    let rows = fetch(cx, id).await?.view.rows;
+    let rows = fetch(cx, id).await?.rows;
     let message = format!(
         "the table has no rows, and takes the name '{name}' from the dataset {}, which has {}",
         id.short(),
@@ -315,9 +296,6 @@ pub(crate) async fn create(
     if Stamp::of(dataset).is_some() {
         let detail = "the table has no rows, and its only column has a reserved name: rename the column";
         return Err(Problem::of(ErrorCode::HeaderOnly, detail));
-    }
-    if dataset.rows == 0 {
-        cx.worker.link.require(Feature::EmptyTables).await?;
     }
     let destination = destination.owned_by(cx.new_owner().await?).marked(Marks::created_by(&cx.user.actor));
     let body = Body::Dataset(dataset.clone());

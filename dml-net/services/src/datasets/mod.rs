@@ -19,11 +19,10 @@ use dml_core::{ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
-    literal,
     problem::Problem,
     view::{
-        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, NoteList, Paging,
-        PredictOptions, RetypeRequest, RowsView, TablePreview, TimeSpellings,
+        Annotated, DatasetView, DownloadOptions, InputFormats, NoteList, Paging, PredictOptions,
+        RetypeRequest, RowsView, TablePreview, TimeSpellings,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -94,7 +93,7 @@ impl Datasets<'_> {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
         let model = match (request.model, request.like) {
@@ -144,7 +143,7 @@ impl Datasets<'_> {
         user: &Requester,
         id: &str,
         request: RetypeRequest,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.as_deref().map(check_name).transpose()?;
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
@@ -172,11 +171,16 @@ impl Datasets<'_> {
         model: &str,
         dataset: &str,
         options: PredictOptions,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let reader = reader_of(&cx, model).await?.with_options(options);
         let input = ModelInput::stored(&cx, dataset, &reader).await?;
-        Ok(DatasetDetails::new(fetch(&cx, input.id).await?.view, input.notes))
+        let mut view = fetch(&cx, input.id).await?;
+        view.notes = input.notes;
+        // The rows are read already, so no format applies to them.
+        view.formats = Default::default();
+        view.time_spellings = Default::default();
+        Ok(view)
     }
 
     /// Replaces a dataset's formats, which is how a derived dataset gets those of its sources.
@@ -278,7 +282,7 @@ impl Datasets<'_> {
         options: DownloadOptions,
     ) -> Result<TableDownload, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
+        let options = DownloadOptions { keep: Vec::new(), ..options };
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
         let table = StoredTable::of_dataset(&cx, id, format, options).await?.spelled(&cx).await?;
         TableDownload::new(cx, id.to_string(), table).await

@@ -7,9 +7,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use dml_compute::model::actuals::{ErrorSums, StepErrors};
-use dml_core::{Digest, Feature, ledger::Key};
+use dml_core::{Digest, ledger::Key};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{QualityView, StepQuality, VersionQuality},
 };
@@ -154,10 +153,13 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
     version.steps.retain(|step| step.local_ms.is_none_or(|time_ms| times.contains(&time_ms)));
     let mut total = ErrorSums::default();
     version.steps.iter().for_each(|step| total.merge(&step.sums));
-    let step = |StepErrors { step, time, sums, .. }| {
-        literal!(StepQuality { step, time, outcomes: sums.count, metrics: sums.metrics() })
+    let step = |StepErrors { step, time, sums, .. }| StepQuality {
+        step,
+        time,
+        outcomes: sums.count,
+        metrics: sums.metrics(),
     };
-    literal!(VersionQuality {
+    VersionQuality {
         model: version.model,
         predictions: version.forecasts,
         outcomes: total.count,
@@ -165,16 +167,14 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
         expected: version.expected,
         steps: Some(version.steps.into_iter().map(step).collect()),
         ..VersionQuality::default()
-    })
+    }
 }
 
 /// Deletes the scores under a name, unless a deployment has that name.
 pub(super) async fn discard(ledger: &UserLedger, deployment: &Key) {
     let worker = &ledger.cx.worker;
     let is_removed = async { status::find_deployment(ledger, deployment).await.map(|found| found.is_none()) };
-    if worker.link.require(Feature::Actuals).await.is_ok()
-        && let Err(error) = worker.streams.clear_if(&stream(deployment), Box::pin(is_removed)).await
-    {
+    if let Err(error) = worker.streams.clear_if(&stream(deployment), Box::pin(is_removed)).await {
         tracing::warn!(%error, %deployment, "failed to delete the scores on actual values; they will expire");
     }
 }
@@ -183,7 +183,7 @@ pub(super) async fn discard(ledger: &UserLedger, deployment: &Key) {
 mod tests {
     use super::*;
 
-    /// Rows as feature level 5 stores them. The second corrects February.
+    /// Rows as release 0.5.0 stores them. The second corrects February.
     const STORED: &str = include_str!("actual-errors-1.ndjson");
 
     #[test]

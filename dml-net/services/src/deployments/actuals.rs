@@ -16,12 +16,11 @@ use dml_compute::{
     table::{ChunkSpool, InputSignature, ReadOptions, RowDecoder},
 };
 use dml_core::{
-    Digest, ErrorCode, Feature, Metric, Note,
+    Digest, ErrorCode, Metric, Note,
     ledger::{Deployment, Key, Namespace, Selector},
 };
 use dml_net_protocol::{
     format::counted,
-    literal,
     problem::Problem,
     view::{OutcomesQuery, OutcomesView},
 };
@@ -32,7 +31,6 @@ use super::{
     actual_scores::{ActualScores, VersionErrors},
     forecast_comparison::StoredComparison,
     outcomes::{SPOOL_BYTES, read_rows},
-    retraining::require_checks,
     status::{self, if_found},
 };
 use crate::{
@@ -100,10 +98,6 @@ impl ActualsTable {
         let version = Version::find(ledger, &key, name).await?;
         let version = version.ok_or_else(|| status::undeployed(&key, ledger.own()))?;
         let serving = load(&ledger.cx, version.blob).await?;
-        // A rollback can put such a version under a workflow that was applied for another.
-        if query.require_history {
-            require_checks(&serving.model().params)?;
-        }
         let mut working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
         if deployment.canary.is_some() || deployment.shadow.is_some() {
             working_bytes += 2 * serving.forecast_summary().map_or(0, forecast_bytes);
@@ -120,7 +114,6 @@ impl ActualsTable {
         is_json: bool,
     ) -> Result<OutcomesView, Problem> {
         let runtime = Handle::current();
-        runtime.block_on(self.cx.worker.link.require(Feature::Actuals))?;
         let (mut spool, mut notes) = self.read(options, body, is_json)?;
         let stored = runtime.block_on(ActualScores::load(&self.cx, &self.key))?;
         let serving = self.deployment.serving.as_ref().map(ToString::to_string);
@@ -195,7 +188,7 @@ impl ActualsTable {
         }
         notes.extend(kept);
         runtime.block_on(stored.store(&self.cx, &self.key, scored))?;
-        Ok(literal!(OutcomesView { outcomes, notes }))
+        Ok(OutcomesView { outcomes, notes })
     }
 
     fn read(

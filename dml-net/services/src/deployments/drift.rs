@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use dml_compute::model::drift::{ARRIVAL_MS, Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use dml_core::{
-    ErrorCode, Feature, Scope,
+    ErrorCode, Scope,
     ledger::{Deployment, Key, Namespace, Selector},
-    serving::{BinCounts, ModelFile},
+    serving::ModelFile,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     serving::StatusQuery,
     view::{ColumnDrift, DriftBin, DriftPoint, DriftView, Page},
@@ -37,12 +37,12 @@ impl Deployments<'_> {
     pub async fn drift(&self, user: &Requester, name: &str) -> Result<Page<DriftView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
-        let query = StatusQuery::Deployment { key: key.clone(), samples: true };
+        let query = StatusQuery::Deployment { key: key.clone(), files: true };
         let response = status::read(&ledger.cx, query, false).await?;
         response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
         let mut items = Vec::new();
-        for (key, file, sample) in &response.samples {
-            items.push(measure(&ledger, key, file, sample).await?);
+        for (key, file) in &response.files {
+            items.push(measure(&ledger, key, file).await?);
         }
         Ok(Page { items, next_cursor: None })
     }
@@ -60,7 +60,7 @@ impl Deployments<'_> {
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
         let key = own_key(&ledger, Namespace::Deployment, name)?;
-        let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+        let query = StatusQuery::Deployment { key: key.clone(), files: false };
         let response = status::read(&ledger.cx, query, false).await?;
         response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
 
@@ -115,7 +115,7 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
         let alarms = comparison.features.iter().chain(&comparison.outputs).filter(|test| test.is_alarm());
         let drifted: Vec<String> = alarms.map(|test| test.column.name().into()).collect();
         let alarm = !drifted.is_empty();
-        points.push(literal!(DriftPoint {
+        points.push(DriftPoint {
             model: model.into(),
             since_ms: since_ms as u64,
             until_ms: hour.time_ms as u64,
@@ -124,21 +124,16 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
             prediction_psi: comparison.outputs.iter().map(|test| test.psi).fold(0.0, f64::max),
             features: comparison.features.iter().map(|test| (test.column.name().into(), test.psi)).collect(),
             drifted,
-        }));
+        });
     }
     points
 }
 
-/// Compares one version's latest queries with its baseline. Until all nodes have streams, the coordinator's counts serve.
-pub(crate) async fn measure(
-    ledger: &UserLedger,
-    key: &Key,
-    file: &ModelFile,
-    coordinator: &BinCounts,
-) -> Result<DriftView, Problem> {
+/// Compares one version's latest queries with its baseline.
+pub(crate) async fn measure(ledger: &UserLedger, key: &Key, file: &ModelFile) -> Result<DriftView, Problem> {
     let worker = &ledger.cx.worker;
     let version = worker.serving.routes().version(key, file);
-    let mut view = literal!(DriftView {
+    let mut view = DriftView {
         model: version_name(key, &file.version, ledger.own()),
         queries: 0,
         note: None,
@@ -148,23 +143,16 @@ pub(crate) async fn measure(
         alarm: false,
         provisional: false,
         until_ms: None,
-    });
+    };
     let Some(baseline) = &version.slot.details().await?.baseline else {
         let note = "the training data is unknown: drift needs a version that was registered with a reference \
                     dataset, or from a training while its dataset existed and was readable";
         view.note = Some(note.into());
         return Ok(view);
     };
-    let comparison = match drift::recent(worker, &version, baseline.fingerprint()).await {
-        Ok((records, truncated_at_ms)) => {
-            view.until_ms = records.first().map(|record| record.time_ms as u64);
-            compare_recent(baseline, records, truncated_at_ms)
-        }
-        Err(problem) => {
-            worker.link.node_without(Feature::Streams).await.ok_or(problem)?;
-            baseline.compare(&Sample::new(coordinator.rows(), coordinator, 1))
-        }
-    };
+    let (records, truncated_at_ms) = drift::recent(worker, &version, baseline.fingerprint()).await?;
+    view.until_ms = records.first().map(|record| record.time_ms as u64);
+    let comparison = compare_recent(baseline, records, truncated_at_ms);
     view.queries = comparison.queries;
     if view.queries < MIN_QUERIES {
         view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"));
@@ -208,8 +196,8 @@ fn compare_recent(
 fn describe(test: &ColumnTest) -> ColumnDrift {
     let bins =
         bin_labels::shorten(test.column.labels()).into_iter().zip(test.expected.iter().zip(&test.observed));
-    let bins = bins.map(|(label, (&training, &recent))| literal!(DriftBin { label, training, recent }));
-    literal!(ColumnDrift {
+    let bins = bins.map(|(label, (&training, &recent))| DriftBin { label, training, recent });
+    ColumnDrift {
         name: test.column.name().into(),
         psi: test.psi,
         bins: bins.filter(|bin| bin.training > 0.0 || bin.recent > 0.0).collect(),
@@ -217,5 +205,5 @@ fn describe(test: &ColumnTest) -> ColumnDrift {
         importance: test.column.importance(),
         note: test.exemption.map(Into::into),
         alarm: test.is_alarm(),
-    })
+    }
 }

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Scope,
-    ledger::{
-        DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
-    },
+    Digest, ErrorCode, Note, Scope,
+    ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
 use dml_net_protocol::{
@@ -64,12 +62,6 @@ impl Deployments<'_> {
         ledger.command(Digest::MIN, &key, Operation::Deployment(trial))?;
         if canary.is_some() || new.shadow {
             status::deployment(&ledger, &key, false).await?;
-        }
-        if new.strict_inputs == Some(true) {
-            ledger.cx.worker.link.require(Feature::StrictInputs).await?;
-        }
-        if monitoring != MonitoringChange::default() {
-            ledger.cx.worker.link.require(Feature::Monitoring).await?;
         }
         let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
         let registered = ledger.key(Namespace::Model, &format!("{}:{model}", key.owner()))?;
@@ -143,7 +135,7 @@ impl Deployments<'_> {
         let limit = limit(query)?;
         let mut page = Page { items: Vec::new(), next_cursor: None };
         if let Some((owner, prefix)) = ledger.own_prefix(query) {
-            let list = StatusQuery::Deployments { owner, prefix, after, limit, samples: false };
+            let list = StatusQuery::Deployments { owner, prefix, after, limit, files: false };
             let response = status::read(&ledger.cx, list, query.stale).await?;
             page.next_cursor =
                 response.deployments.last().filter(|_| response.has_more).map(|last| last.key.to_string());
@@ -178,18 +170,14 @@ impl Deployments<'_> {
         // Workflows promote only on a log, or on a forecaster's actual values.
         let is_promotable = before.log.is_some()
             || serving_kind(&ledger, &key, &before).await.is_ok_and(|kind| kind.capabilities().forecasts);
-        let pauses = is_promotable && ledger.cx.worker.link.require(Feature::KeptContracts).await.is_ok();
-        let change = if pauses { DeploymentChange::RollBackAndPause } else { DeploymentChange::RollBack };
+        let change =
+            if is_promotable { DeploymentChange::RollBackAndPause } else { DeploymentChange::RollBack };
         let request = Digest::of_value(&Operation::Deployment(DeploymentChange::RollBack));
         ledger.write_for(idempotency, request, &key, Operation::Deployment(change)).await?;
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = Review { ledger: &ledger, key: &key }.rollback(&before).await;
         if view.promotions_paused {
             view.notes.push(paused_note(&view.name));
-        } else if is_promotable && !pauses {
-            let message = "a workflow may promote another version, because a rollback pauses promotions only once all nodes \
-                           are upgraded: use `dml deployment retrain --off`";
-            view.notes.push(Note::warning("promotions-not-paused", message));
         }
         Ok(view)
     }
@@ -221,7 +209,6 @@ impl Deployments<'_> {
         let found = before.models().find(|version| version.to_string() == wanted).cloned();
         let mut notes = Vec::new();
         if let Some(version) = found {
-            ledger.cx.worker.link.require(Feature::Monitoring).await?;
             ledger
                 .write(idempotency, &key, Operation::Deployment(DeploymentChange::Withdraw(version)))
                 .await?;
@@ -327,12 +314,10 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
     let active = versions.iter().filter(|(_, rates, _)| *rates != Rates::default());
     stats.extend(active.map(|(model, rates, latency)| version_stats(name(model), *rates, latency)));
     let owner_prefix = if key.owner() == own { String::new() } else { format!("{}:", key.owner()) };
-    let assignments = workers.iter().map(|share| {
-        literal!(AssignmentView {
-            worker: share.worker.clone(),
-            slots: rounded(share.slots),
-            loaded: share.is_loaded,
-        })
+    let assignments = workers.iter().map(|share| AssignmentView {
+        worker: share.worker.clone(),
+        slots: rounded(share.slots),
+        loaded: share.is_loaded,
     });
     literal!(DeploymentView {
         name: key.relative_to(own),
@@ -345,16 +330,12 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         serving: deployment.serving.as_ref().map(name),
         signature: None,
         rule: None,
-        canary: deployment
-            .canary
-            .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),
+        canary: deployment.canary.map(|(model, percent)| CanaryView { model: name(&model), percent }),
         shadow: deployment.shadow.as_ref().map(name),
         sticky: deployment.sticky,
         log: deployment.log.as_deref().map(log_settings::view),
         loading: deployment.rollout.map(|rollout| name(&rollout.model)),
-        failure: deployment
-            .failure
-            .map(|(model, reason)| literal!(RolloutFailure { model: name(&model), reason })),
+        failure: deployment.failure.map(|(model, reason)| RolloutFailure { model: name(&model), reason }),
         follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
         previous: deployment.history.last().map(name),
         strict_inputs: deployment.strict_inputs,
@@ -377,15 +358,14 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
 
 fn version_stats(model: String, rates: Rates, latency: &LatencyHistogram) -> VersionStats {
     let millis = |q| latency.quantile(q).map(|latency| latency.as_micros() as f64 / 1e3);
-    let percentiles =
-        || Some(literal!(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? }));
-    literal!(VersionStats {
+    let percentiles = || Some(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? });
+    VersionStats {
         model,
         queries_per_second: rounded(rates.queries),
         requests_per_second: rounded(rates.requests),
         errors_per_second: rounded(rates.errors),
         latency_ms: percentiles(),
-    })
+    }
 }
 
 /// Drops the digits that are only noise.

@@ -18,10 +18,9 @@ use dml_compute::{
         self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError, TableReader,
     },
 };
-use dml_core::{ColumnType, ErrorCode, Feature, Note, Scope, ledger::Namespace};
+use dml_core::{ColumnType, ErrorCode, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     format::{abbreviate, counted, span},
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{DownloadOptions, OutcomesQuery, OutcomesView},
@@ -96,9 +95,6 @@ impl Deployments<'_> {
             true => Some(Box::pin(ActualsTable::new(&ledger, key, deployment, query.clone())).await?),
             false => None,
         };
-        if query.time.is_some() {
-            ledger.cx.worker.link.require(Feature::OutcomeTimes).await?;
-        }
         let permit = ledger.cx.upload_permits.acquire().await?;
         let upload = match &query.dataset {
             Some(dataset) => TableUpload::new(stored_table(&ledger, dataset).await?, false),
@@ -244,7 +240,7 @@ impl OutcomeTable {
         if outcomes > 0 {
             self.store(log, &mut spool, outcomes)?;
         }
-        Ok(literal!(OutcomesView { outcomes, notes }))
+        Ok(OutcomesView { outcomes, notes })
     }
 
     fn store(&mut self, log: &DeploymentLog, spool: &mut ChunkSpool, outcomes: u64) -> Result<(), Problem> {

@@ -7,7 +7,6 @@ use dml_core::{Digest, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     compile_once,
     format::{counted, span},
-    literal,
     problem::Problem,
     view::{QualityQuery, QualityView},
 };
@@ -80,7 +79,7 @@ impl Deployments<'_> {
         };
         let mut report = match deployment.log {
             Some(_) => self.logged_quality(user, name, query).await?,
-            None => literal!(QualityView { computed_ms: now_ms() as u64, ..QualityView::default() }),
+            None => QualityView { computed_ms: now_ms() as u64, ..QualityView::default() },
         };
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
         let owner = if key.owner() == ledger.own() { String::new() } else { format!("{}:", key.owner()) };
@@ -230,9 +229,11 @@ async fn current(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Pro
 }
 
 async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
-    let mut report = QualityView::default();
-    report.computed_ms = now_ms() as u64;
-    report.period_ms = extent.period_ms as u64;
+    let mut report = QualityView {
+        computed_ms: now_ms() as u64,
+        period_ms: extent.period_ms as u64,
+        ..Default::default()
+    };
     add_part(log, LogPart::Predictions, extent, &mut report).await?;
     if extent.has_shadow {
         add_part(log, LogPart::Shadow, extent, &mut report).await?;

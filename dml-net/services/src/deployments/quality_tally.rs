@@ -7,7 +7,6 @@ use dml_compute::metrics::{LiveTally, Metrics, ModelObjective, Report};
 use dml_core::{Metric, Note, Recipe, recipe::Gaps};
 use dml_net_protocol::{
     format::counted,
-    literal,
     view::{Lineage, PeriodQuality, QualityView, VersionQuality},
 };
 use dml_net_worker::streams::DROPPED_COLUMN;
@@ -149,10 +148,8 @@ impl VersionTally {
             classes: ClassIndex::new(&contract.classes, positive.as_deref()),
             positive,
             expected: report.map(estimates).unwrap_or_default(),
-            has_incomparable_metrics: recipe.is_some_and(|recipe| {
-                recipe.weight.is_some()
-                    || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero))
-            }),
+            has_incomparable_metrics: recipe.weight.is_some()
+                || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero)),
             ..Self::default()
         }
     }
@@ -260,7 +257,7 @@ impl VersionTally {
             )
         });
         let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = self.total.into_metrics();
-        literal!(VersionQuality {
+        VersionQuality {
             model,
             shadow,
             predictions: periods.iter().map(|period| period.predictions).sum(),
@@ -274,13 +271,13 @@ impl VersionTally {
             recent,
             decay,
             steps: None,
-        })
+        }
     }
 }
 
 fn period_view((start_ms, (predictions, tally)): (i64, (u64, LiveTally))) -> PeriodQuality {
     let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = tally.into_metrics();
-    literal!(PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals })
+    PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals }
 }
 
 #[cfg(test)]
@@ -302,7 +299,7 @@ mod tests {
         let has_decayed = |gaps| {
             let mut options = dml_core::ForecastOptions::new(1);
             options.gaps = Some(gaps);
-            let mut recipe = Recipe::current(dml_core::Effort::Fast);
+            let mut recipe = Recipe::new(dml_core::Effort::Fast);
             recipe.time = Some("day".into());
             recipe.forecast = Some(options);
             let lineage = serde_json::json!({

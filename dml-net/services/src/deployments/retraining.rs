@@ -1,14 +1,13 @@
 //! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Metric, Note, Params, Recipe, Scope,
+    Digest, ErrorCode, Metric, Note, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
 use dml_net_protocol::{
     compile_once,
     format::{abbreviate, parse_duration},
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{
@@ -112,15 +111,6 @@ impl Deployments<'_> {
             view.notes.push(Note::warning("idle-trigger", message));
         }
         let output = meaning.declared_output();
-        if !new.dry_run {
-            ledger.cx.worker.link.require(Feature::Retraining).await?;
-            if output.is_some() || meaning.objective.metric().is_some() {
-                ledger.cx.worker.link.require(Feature::KeptContracts).await?;
-            }
-            if new.code.is_some() {
-                ledger.cx.worker.link.require(Feature::PythonCode).await?;
-            }
-        }
         let metric = meaning.objective.metric().unwrap_or_else(|| metric(&contract));
         for (suffix, template) in TEMPLATES {
             let template = match new.code {
@@ -150,7 +140,6 @@ impl Deployments<'_> {
             let detail = "a forecaster is retrained by DML, not by a script: remove the option";
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
-        require_checks(&serving.params)?;
         check_interval(&new)?;
         let history = new.history.unwrap_or_else(|| format!("{}-history", key.name()));
         let history = history.strip_prefix(FILE_PREFIX).unwrap_or(&history);
@@ -166,11 +155,8 @@ impl Deployments<'_> {
             );
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
-        if !new.dry_run {
-            ledger.cx.worker.link.require(Feature::Actuals).await?;
-        }
         let mut view = RetrainingView::default();
-        let options = Recipe::from_params(&serving.params).and_then(|recipe| recipe.forecast);
+        let options = Recipe::from_params(&serving.params).forecast;
         let mut template = FORECASTER_TEMPLATE;
         if options.is_some_and(|options| !options.known.is_empty()) {
             template = template.split("\n[steps.forecast]").next().unwrap_or(template);
@@ -205,7 +191,7 @@ impl Deployments<'_> {
                 .unwrap_or_default(),
             false => self.apply(user, deployment, &name, &source, &mut view.notes).await?,
         };
-        view.workflows.push(literal!(RetrainingWorkflow { name, description, source }));
+        view.workflows.push(RetrainingWorkflow { name, description, source });
         Ok(())
     }
 
@@ -219,11 +205,7 @@ impl Deployments<'_> {
             let Some(applied) = self.applied(user, &name).await? else { continue };
             self.0.workflows().set_paused(user, &name, true, &IdempotencyKey::default()).await?;
             let WorkflowVersionView { definition, source, .. } = applied;
-            view.workflows.push(literal!(RetrainingWorkflow {
-                name,
-                description: definition.description,
-                source
-            }));
+            view.workflows.push(RetrainingWorkflow { name, description: definition.description, source });
         }
         if view.workflows.is_empty() {
             return Err(Problem::not_found(format!("no workflows retrain '{name}': see `dml workflow ls`")));
@@ -277,16 +259,6 @@ impl Deployments<'_> {
 
 fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
     format!("{}-{suffix}", deployment.relative_to(own))
-}
-
-/// Refuses a forecaster whose recipe would train a successor without checking the end of its table.
-pub(super) fn require_checks(serving: &Params) -> Result<(), Problem> {
-    if serving.rules().adjusts_forecasts {
-        return Ok(());
-    }
-    let detail = "the serving forecaster's recipe does not check the end of its table, so a successor could be deployed on \
-                  an incomplete period: train it again with the current recipe, and deploy that";
-    Err(Problem::of(ErrorCode::BadForecast, detail))
 }
 
 fn check_interval(new: &NewRetraining) -> Result<(), Problem> {

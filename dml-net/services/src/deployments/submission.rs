@@ -5,12 +5,11 @@ use std::{sync::Arc, time::Duration};
 use arrow_array::{RecordBatch, new_empty_array};
 use dml_compute::table::{self, ALL_COLUMNS, OutputFormat, TimeSpellings};
 use dml_core::{
-    Chunk, Dataset, ErrorCode, Feature, Note,
+    Chunk, Dataset, ErrorCode, Note,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
 };
 use dml_net_client::link::Upload;
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     serving::StatusQuery,
@@ -91,20 +90,16 @@ pub(crate) async fn prepare(
         return Err(bad_task("reading options apply to files: give them when you upload the dataset"));
     }
     let options = read_options(&new.read)?;
-    if new.max_failed.is_some() {
-        cx.worker.link.require(Feature::TaskInput2).await?;
-    }
     let response =
-        status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
+        status::read(cx, StatusQuery::Deployment { key: deployment.clone(), files: true }, false).await?;
     let current = response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
-    let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
+    let (_, file) = response.files.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let version = cx.worker.serving.routes().version(deployment, file);
     let model = version.slot.load_or_describe().await?;
     if let Some(coverage) = new.interval {
         let imported =
             || Problem::of(ErrorCode::NoIntervals, "an imported model has no prediction intervals");
         model.signature().trained.ok_or_else(imported)?.check_interval(coverage)?;
-        cx.worker.link.require(Feature::Recipe3).await?;
     }
 
     // A model that takes its columns by position gets only those that are not kept.
@@ -226,11 +221,11 @@ async fn find_file(ledger: &UserLedger, name: &str, limit: usize) -> Result<Vec<
         return Ok(vec![ledger.resolve(Namespace::File, name).await?]);
     };
     let key = ledger.key(Namespace::File, directory)?;
-    let mut query = literal!(NameQuery {
+    let mut query = NameQuery {
         prefix: Some(format!("{}:{}/", key.owner(), key.name())),
         limit: Some(1000),
         ..NameQuery::default()
-    });
+    };
     let mut items = Vec::new();
     loop {
         let page = ledger.list(ListFilter::new(Namespace::File), &query).await?;
@@ -282,7 +277,6 @@ async fn row_parts(
     let first =
         sources.iter().find(|source| source.table.rows > 0).and_then(|source| source.table.chunks.first());
     let Some(first) = first else {
-        cx.worker.link.require(Feature::EmptyTables).await?;
         return Ok(Vec::from_iter(sources.first().and_then(empty_part)));
     };
     let bytes = match input.dataset {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    ALL_COLUMNS, BadRows, ERROR_COLUMN, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader,
-    TimeSpellings, condense, find_columns, find_kept_columns,
+    ALL_COLUMNS, BadRows, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader, TimeSpellings,
+    condense, find_columns, find_kept_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
@@ -201,12 +201,8 @@ impl<'a> TaskTables<'a> {
             .is_some_and(|format| format == OutputFormat::Xlsx || self.keeps_all && format.has_types())
     }
 
-    fn add(&mut self, mut source: Source, input: &mut TaskInput) {
+    fn add(&mut self, mut source: Source, input: &TaskInput) {
         let table = &source.table;
-        // An earlier worker would predict the marked rows, and pass the column to a model that takes all by position.
-        if let Some(errors) = table.columns.iter().find(|column| column.name == ERROR_COLUMN) {
-            input.has_row_errors |= errors.nulls < table.rows || self.model.signature().table.is_none();
-        }
         if let Some(column) = input.id_column() {
             let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
             if !find_columns(&[column.into()], &names).is_ok_and(|found| table.columns[found[0]].nulls == 0) {

@@ -2,7 +2,7 @@
 
 use dml_compute::{Model, metrics::matching_class};
 use dml_core::{Digest, Note, Recipe, Threshold, Truncated, ledger::Item};
-use dml_net_protocol::{literal, problem::Problem, view::DecisionRuleView};
+use dml_net_protocol::{problem::Problem, view::DecisionRuleView};
 use dml_net_sql::FeatureSetVersion;
 use dml_net_worker::serving::onnx::OnnxModel;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub(crate) struct DecisionRule {
 }
 
 impl DecisionRule {
-    /// Returns the rule in a version's details. A version from before feature level 4 has none.
+    /// Returns the rule in a version's details. A version from before release 0.4.0 has none.
     pub(super) fn stored(item: &Item) -> Option<Self> {
         serde_json::from_str::<StoredRule>(&item.version.details).ok()?.rule
     }
@@ -55,7 +55,7 @@ impl DecisionRule {
     }
 
     pub(super) fn of_native(model: &Model) -> Self {
-        let recipe = Recipe::from_params(&model.params).unwrap_or_default();
+        let recipe = Recipe::from_params(&model.params);
         Self {
             positive: model.positive_class().map(|class| model.classes[class].clone()),
             threshold: model.threshold().map(|threshold| threshold.probability),
@@ -81,7 +81,7 @@ impl DecisionRule {
     pub(super) async fn add_tuning(&mut self, cx: &Context, training: Option<Digest>) -> Result<(), Problem> {
         let Some(id) = training.filter(|_| self.threshold.is_some()) else { return Ok(()) };
         let record = optional(fetch_record(cx, id).await)?;
-        let requested = record.and_then(|record| record.training()?.spec.recipe()?.threshold);
+        let requested = record.and_then(|record| record.training()?.spec.recipe().threshold);
         if let Some(Threshold::Tuned(metric)) = requested {
             self.tuned_for = Some(metric);
         }
@@ -91,7 +91,7 @@ impl DecisionRule {
     /// Returns `None` if the rule is empty, as for a regression without a feature set.
     pub(crate) fn into_view(self) -> Option<DecisionRuleView> {
         let Self { positive, threshold, tuned_for, feature_set } = self;
-        let view = literal!(DecisionRuleView { positive, threshold, tuned_for, feature_set });
+        let view = DecisionRuleView { positive, threshold, tuned_for, feature_set };
         (view != DecisionRuleView::default()).then_some(view)
     }
 }
@@ -100,7 +100,7 @@ impl DecisionRule {
 /// classes alphabetically.
 pub(super) fn default_positive_note(model: &Model) -> Option<Note> {
     let [first, second] = model.classes.as_slice() else { return None };
-    let is_declared = Recipe::from_params(&model.params).is_some_and(|recipe| recipe.positive.is_some());
+    let is_declared = Recipe::from_params(&model.params).positive.is_some();
     let is_evident = matching_class("true", &model.classes) == Some(1);
     if !model.is_imported() || is_declared || is_evident {
         return None;

@@ -1,20 +1,15 @@
 //! Copies a model into the registry with its lineage, so that the version outlives its training.
 
 use bytes::Bytes;
-use dml_compute::{
-    Model,
-    import::{LibraryOutput, python},
-    model::drift::Baseline,
-};
+use dml_compute::{Model, import::python, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope, Task,
+    Digest, ErrorCode, Note, Params, RecordKind, Scope, Task,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
 use dml_net_protocol::{
     compile_once,
     ledger::Consistency,
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     tensor::TensorSpec,
@@ -313,17 +308,10 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         _ => cx.worker.blob(blob).await?,
     };
     if python::has_magic(&bytes) {
-        cx.worker.link.require(Feature::PythonCode).await?;
         return describe_python(&bytes, origin.source);
     }
     if onnx::has_magic(&bytes) {
         let model = load_imported(cx, bytes, memory).await?;
-        if model.declares_target() {
-            cx.worker.link.require(Feature::ImportedModels).await?;
-        }
-        if model.declares_rule() {
-            cx.worker.link.require(Feature::DecisionRules).await?;
-        }
         return Ok(Description {
             lineage: imported_lineage(&model, origin.source),
             contract: Some(Contract::of_imported(&model)),
@@ -335,16 +323,9 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
     let Model { kind, task, target, params, .. } = loaded.model();
-    if loaded.model().is_imported() {
-        let declares_rule = Recipe::from_params(params).is_some();
-        let feature = if declares_rule { Feature::DecisionRules } else { Feature::ImportedModels };
-        cx.worker.link.require(feature).await?;
-    } else if LibraryOutput::of(loaded.model()).is_some() {
-        cx.worker.link.require(Feature::KeptContracts).await?;
-    }
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
-    let lineage = literal!(Lineage {
+    let lineage = Lineage {
         kind: kind.clone(),
         task: *task,
         target: target.clone(),
@@ -358,7 +339,7 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         source: origin.source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    });
+    };
     Ok(Description {
         lineage,
         // The feature set may be restored later.
@@ -406,7 +387,7 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
 
 /// Returns the lineage of a model that was trained outside DML.
 fn external_lineage(kind: &str, task: Task, target: &str, source: Option<String>) -> Lineage {
-    literal!(Lineage {
+    Lineage {
         kind: kind.into(),
         task,
         target: target.into(),
@@ -420,7 +401,7 @@ fn external_lineage(kind: &str, task: Task, target: &str, source: Option<String>
         source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    })
+    }
 }
 
 /// Drops the tables of a large report, such as the confusion matrix of many classes.

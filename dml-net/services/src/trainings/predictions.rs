@@ -4,18 +4,17 @@ use std::time::Duration;
 
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, Digest, ErrorCode, Feature, Job, JobSpec, Recipe, Scope, Work,
-    record::{Metadata, RecordKind},
+    Body, Digest, ErrorCode, Job, JobSpec, Scope, Work,
+    record::{Annotation, RecordKind},
     training::State,
 };
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
-    literal,
     problem::Problem,
     view::{
-        Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionDetails,
-        PredictionInputs, PredictionRequest, PredictionView, RowsView, failed_rows,
+        Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionInputs,
+        PredictionRequest, PredictionView, RowsView, failed_rows,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -62,7 +61,7 @@ impl Predictions<'_> {
         user: &Requester,
         key: &IdempotencyKey,
         request: PredictionRequest,
-    ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
+    ) -> Result<(Created<PredictionView>, Option<String>), Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
         // The response has only the digest of the model's file, which users do not know it by.
@@ -88,49 +87,22 @@ impl Predictions<'_> {
         let plan = cx.worker.engine.plan_prediction(&input.dataset, predictor.model());
         let job = Job::new(JobSpec::prediction(resolved.digest, dataset_id, request.interval, plan));
         cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
-        let mut body = Body::Job(job);
-        let mut requirements = admission::admit(&cx, &mut body, &request.requires).await?;
-        // An earlier worker would predict the failed rows, and cannot load a model that has formats.
-        if input.has_failed_rows() || !predictor.model().formats().is_empty() {
-            cx.worker.link.require(Feature::InputFormats).await?;
-            requirements.declared.level = Some(Feature::InputFormats.level());
-        }
-        if predictor.model().is_imported() {
-            cx.worker.link.require(Feature::ImportedModels).await?;
-            requirements.declared.level = Some(Feature::ImportedModels.level());
-        }
-        if predictor.model().params.rules().has_model_sections {
-            cx.worker.link.require(Feature::Recipe3).await?;
-            requirements.declared.level = Some(Feature::Recipe3.level());
-        }
-        if predictor.model().params.rules().needs_model_file_7 {
-            cx.worker.link.require(Feature::Recipe4).await?;
-            requirements.declared.level = Some(Feature::Recipe4.level());
-        }
-        // An imported model has a recipe only for its decision rule.
-        if predictor.model().is_imported() && Recipe::from_params(&predictor.model().params).is_some() {
-            cx.worker.link.require(Feature::DecisionRules).await?;
-            requirements.declared.level = Some(Feature::DecisionRules.level());
-        }
-        // An earlier worker cannot load a model that has time zones.
-        if predictor.model().params.rules().has_local_calendar && !predictor.model().is_imported() {
-            cx.worker.link.require(Feature::Recipe5).await?;
-            requirements.declared.level = Some(Feature::Recipe5.level());
-        }
-        let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
-        let inputs = literal!(PredictionInputs {
+        let body = Body::Job(job);
+        let requirements = admission::admit(&cx, &body, &request.requires).await?;
+        let dataset = dataset_record::fetch(&cx, dataset_id).await?;
+        let inputs = PredictionInputs {
             model_name: Some(resolved.name()),
             model_id: resolved.version().is_none().then_some(resolved.id),
             rows_failed: failed_rows(&dataset),
             dataset_name: dataset.name,
             notes: input.notes,
-        });
+        };
         if let Some(model) = inputs.model_id {
             mark_used(&cx, model).await?;
         }
         let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
         // The prediction is running already, and is useful without the names of its inputs.
-        if let Err(error) = annotate(&cx, id, Metadata::inputs_name(&inputs)).await {
+        if let Err(error) = annotate(&cx, id, Annotation::inputs(&inputs)).await {
             tracing::warn!(%error, "failed to record the names of a prediction's inputs");
         }
         let view = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.view;
@@ -142,7 +114,7 @@ impl Predictions<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Listing<Annotated<PredictionDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<PredictionView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let (entries, end) = fetch_page(&cx, RecordKind::Prediction, paging).await?;
         let annotations = PageAnnotations::of(&entries);
@@ -234,7 +206,7 @@ impl Predictions<'_> {
         let mut input = match ModelInput::of_job(&cx, view.dataset).await {
             // The other notes would quote values of a dataset that the user may not read.
             Err(problem) if problem.status == 404 => {
-                return Ok(literal!(NoteList { notes: view.inputs.notes }));
+                return Ok(NoteList { notes: view.inputs.notes });
             }
             input => input?,
         };
@@ -247,7 +219,7 @@ impl Predictions<'_> {
 pub(crate) struct PredictionSnapshot {
     version: u64,
     job: Job,
-    view: PredictionDetails,
+    view: PredictionView,
 }
 
 impl PredictionSnapshot {
@@ -258,7 +230,7 @@ impl PredictionSnapshot {
 
     /// Returns the job that holds the results, unless it has failed.
     pub(crate) fn into_job(self) -> Result<Job, Problem> {
-        match self.view.prediction.error {
+        match self.view.error {
             Some(why) => Err(Problem::of(ErrorCode::PredictionFailed, why)),
             None => Ok(self.job),
         }
@@ -268,7 +240,7 @@ impl PredictionSnapshot {
 impl LongRunning for PredictionSnapshot {
     const KIND: RecordKind = RecordKind::Prediction;
     const PAUSE: Duration = Duration::from_millis(50);
-    type View = PredictionDetails;
+    type View = PredictionView;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
         let Body::Job(job) = snapshot.body else { return None };
@@ -280,7 +252,7 @@ impl LongRunning for PredictionSnapshot {
             () if snapshot.leased > 0 || !job.progress.units.is_empty() => State::Running,
             () => State::Queued,
         };
-        let prediction = PredictionView {
+        let view = PredictionView {
             id: snapshot.id,
             name: snapshot.name,
             state,
@@ -291,9 +263,8 @@ impl LongRunning for PredictionSnapshot {
             units: plan.units,
             error: job.error().map(String::from),
             created_ms: snapshot.created_ms,
+            inputs: snapshot.names.metadata().inputs(),
         };
-        let inputs = snapshot.names.metadata().inputs();
-        let view = literal!(PredictionDetails { prediction, inputs });
         Some(Self { version: snapshot.version, job, view })
     }
 
@@ -305,7 +276,7 @@ impl LongRunning for PredictionSnapshot {
         self.view.state
     }
 
-    async fn view(&self, _: &Context) -> Result<PredictionDetails, Problem> {
+    async fn view(&self, _: &Context) -> Result<PredictionView, Problem> {
         Ok(self.view.clone())
     }
 }

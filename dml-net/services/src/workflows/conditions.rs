@@ -116,7 +116,7 @@ pub(super) async fn evaluate(
             let version =
                 report.versions.into_iter().find(|version| version.model == model && !version.shadow);
             let VersionQuality { outcomes, metrics, intervals, .. } = version.unwrap_or_default();
-            let found = literal!(PeriodQuality { outcomes, metrics, intervals, ..PeriodQuality::default() });
+            let found = PeriodQuality { outcomes, metrics, intervals, ..PeriodQuality::default() };
             on_quality(trigger, &model, &found, &seen.delay_remark())
         }
         (Cause::Trial, ..) => on_trial(seen),
@@ -251,8 +251,7 @@ mod tests {
         let trigger: QualityTrigger =
             serde_json::from_value(json!({"deployment": "d", "metric": "r2", "below": 0.8})).unwrap();
         let find = |outcomes: u64, value: f64| {
-            let mut version = PeriodQuality::default();
-            version.outcomes = outcomes;
+            let mut version = PeriodQuality { outcomes, ..Default::default() };
             version.metrics.insert("r2".into(), value);
             version.intervals.insert("r2".into(), [value - 0.05, value + 0.05]);
             on_quality(&trigger, "d@1", &version, "")

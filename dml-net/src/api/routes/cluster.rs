@@ -2,14 +2,13 @@
 
 use axum::{extract::Path, http::HeaderMap};
 use dml_net_protocol::{
-    json::{Json, JsonBody},
-    literal,
+    json::Json,
     permission::Permission::{Admin, DbNode, Public, Read},
     problem::Problem,
     routes::{LOG_SEARCH, MACHINES, METRICS, NODE_LOG_SEARCH},
     view::{
-        BacklogQuery, BacklogView, HealthView, JobTiming, MachinesView, NodeDetails, NodeUsage, Page,
-        RoutingDetails, Timeline,
+        BacklogQuery, BacklogView, HealthView, JobTiming, MachinesView, NodeUsage, NodeView, Page,
+        RoutingView, Timeline,
     },
 };
 use dml_net_transport::{
@@ -28,7 +27,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::QueryParams,
+    extract::{JsonObject, QueryParams},
     operations::{
         Operation, Operations,
         content::{strings, text},
@@ -42,14 +41,14 @@ const MAX_QUERY_BYTES: usize = 512 << 10;
 
 pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/nodes", Read, nodes, "Lists all known nodes, including those that failed or left")
-        .json::<Page<NodeDetails>>("200", "The nodes.");
+        .json::<Page<NodeView>>("200", "The nodes.");
     api.get(MACHINES, Read, machines, "Lists the machines that have shared or joined the cluster")
         .json::<MachinesView>("200", "The machines.");
     api.get("/v1/health", Read, health, "Shows what needs attention in the cluster")
         .description("Only an administrator gets the alerts on other owners and their workflows.")
         .json::<HealthView>("200", "The alerts and the main figures.");
     api.get("/v1/routing/{id}", Read, routing, "Shows a resource's replicas, owner and leases")
-        .view::<RoutingDetails>();
+        .view::<RoutingView>();
     let summary = "Shows the waiting and running work, and the workers that it needs";
     api.get("/v1/backlog", Read, backlog, summary)
         .query(
@@ -112,7 +111,7 @@ pub(super) fn declare(api: &mut Operations) {
     plain_text(api.get(METRICS, Read, metrics, "Shows metrics in the Prometheus format"));
 }
 
-async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeDetails>> {
+async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeView>> {
     services.cluster().nodes(&user).await.map(Json)
 }
 
@@ -124,7 +123,7 @@ async fn health(Call(services, user): Call) -> JsonResult<HealthView> {
     services.cluster().health(&user).await.map(Json)
 }
 
-async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<RoutingDetails> {
+async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<RoutingView> {
     services.cluster().routing(&user, &id).await.map(Json)
 }
 
@@ -164,7 +163,7 @@ async fn backlog(
     QueryParams(query): QueryParams<PoolParams>,
 ) -> JsonResult<BacklogView> {
     let labels = query.labels.split_terminator(',').map(Into::into).collect();
-    let pool = literal!(BacklogQuery { labels, only_labeled: query.only_labeled });
+    let pool = BacklogQuery { labels, only_labeled: query.only_labeled };
     services.cluster().backlog(&user, pool).await.map(Json)
 }
 
@@ -194,7 +193,7 @@ async fn logs(
 async fn search_logs(
     Call(services, user): Call,
     headers: HeaderMap,
-    JsonBody(query): JsonBody<LogQuery>,
+    JsonObject(query): JsonObject<LogQuery>,
 ) -> JsonResult<LogResults> {
     services.cluster().search_logs(&user, credential(&headers), query).await.map(Json)
 }

@@ -6,12 +6,12 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     literal,
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        DatasetDetails, DeploymentHealth, NewLogDataset, NewRetraining, OutcomesQuery, OutcomesView,
+        DatasetView, DeploymentHealth, NewLogDataset, NewRetraining, OutcomesQuery, OutcomesView,
         PredictionLogQuery, PredictionLogView, QualityQuery, QualityView, RetrainingView,
     },
 };
@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::{PathParams, QueryParams},
+    extract::{JsonObject, PathParams, QueryParams},
     negotiation::download_format,
     operations::{
         Operations,
@@ -60,7 +60,7 @@ pub(super) fn declare(api: &mut Operations) {
         "Stores the logged predictions as a dataset",
     )
     .json_request::<NewLogDataset>()
-    .json::<DatasetDetails>("201", "The dataset.");
+    .json::<DatasetView>("201", "The dataset.");
     api.post(
         "/v1/deployments/{name}/outcomes",
         Write,
@@ -128,7 +128,7 @@ async fn download(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let format = download_format(&headers, format.as_deref())?;
-    let query = literal!(PredictionLogQuery { since, until, view });
+    let query = PredictionLogQuery { since, until, view };
     let (bytes, notes) = services.deployments().prediction_log(&user, &name, &query, format).await?;
     computed_table(format, bytes, &notes).await
 }
@@ -136,7 +136,7 @@ async fn download(
 async fn store(
     Call(services, user): Call,
     PathParams(name): PathParams<String>,
-    JsonBody(new): JsonBody<NewLogDataset>,
+    JsonObject(new): JsonObject<NewLogDataset>,
 ) -> Result<Response, Problem> {
     let dataset = services.deployments().store_prediction_log(&user, &name, new).await?;
     Ok((StatusCode::CREATED, Json(dataset)).into_response())
@@ -181,7 +181,7 @@ async fn health(
 async fn retrain(
     Call(services, user): Call,
     PathParams(name): PathParams<String>,
-    JsonBody(new): JsonBody<NewRetraining>,
+    JsonObject(new): JsonObject<NewRetraining>,
 ) -> JsonResult<RetrainingView> {
     services.deployments().retrain(&user, &name, new).await.map(Json)
 }

@@ -5,16 +5,15 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use dml_net_protocol::{
-    json::JsonBody,
     permission::Permission::Admin,
     problem::Problem,
-    view::{NewRevocation, Paging, RevocationView, TokenDetails, TokenRequest},
+    view::{NewRevocation, Paging, RevocationView, TokenRequest, TokenView},
 };
 use dml_net_transport::identity::admin_proof::credential;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, WellFormed},
+    extract::{Idempotent, JsonObject, QueryParams},
     operations::Operations,
     responses::{Created, PageResponse, no_content},
 };
@@ -23,8 +22,8 @@ pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/tokens", Admin, create_token, "Creates an access token")
         .idempotency_key()
         .json_request::<TokenRequest>()
-        .json::<TokenDetails>("201", "The token and its secret, which is shown only once.");
-    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<TokenDetails>();
+        .json::<TokenView>("201", "The token and its secret, which is shown only once.");
+    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<TokenView>();
     api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it")
         .no_content("The resource was deleted.");
     let summary = "Permanently revokes the certificate of a node or an administrator";
@@ -42,15 +41,15 @@ async fn create_token(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
     headers: HeaderMap,
-    WellFormed(new): WellFormed<TokenRequest>,
-) -> Result<Created<TokenDetails>, Problem> {
+    JsonObject(new): JsonObject<TokenRequest>,
+) -> Result<Created<TokenView>, Problem> {
     services.credentials().create_token(&user, &key, credential(&headers), new).await.map(Created)
 }
 
 async fn tokens(
     Call(services, user): Call,
     QueryParams(query): QueryParams<Paging>,
-) -> Result<PageResponse<TokenDetails>, Problem> {
+) -> Result<PageResponse<TokenView>, Problem> {
     Ok(PageResponse::new(services.credentials().tokens(&user, &query).await?, query))
 }
 
@@ -61,7 +60,7 @@ async fn delete_token(Call(services, user): Call, Path(id): Path<String>) -> Res
 async fn revoke(
     Call(services, user): Call,
     headers: HeaderMap,
-    JsonBody(new): JsonBody<NewRevocation>,
+    JsonObject(new): JsonObject<NewRevocation>,
 ) -> Result<Created<NewRevocation>, Problem> {
     services.credentials().revoke(&user, credential(&headers), new).await.map(Created)
 }

@@ -33,7 +33,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     Options, Resources,
-    claim::{Grant, claim_request},
+    claim::{admit, free_claim, granted},
     slots::UnitPermit,
 };
 
@@ -61,8 +61,8 @@ fn address(node: usize) -> SocketAddr {
 }
 
 impl Cluster {
-    /// Starts the db nodes. The `outdated` ones lack the routes for long polls.
-    async fn start(outdated: &[usize]) -> Self {
+    /// Starts the db nodes. The `overloaded` ones fail every long poll.
+    async fn start(overloaded: &[usize]) -> Self {
         let network = InProcess::default();
         let dbs = [OWNER, OTHER].map(|node| {
             let others = network.clone();
@@ -72,10 +72,10 @@ impl Cluster {
             let options = dml_net_db::Options { network: Some(joined), ..Default::default() };
             let store = Db::in_memory().unwrap().store();
             let db = Db::start(store, options).unwrap();
-            let is_outdated = outdated.contains(&node);
+            let is_overloaded = overloaded.contains(&node);
             let filter = move |request: HttpRequest, next: Next| async move {
-                if is_outdated && request.uri().path().starts_with(STANDBY) {
-                    return StatusCode::NOT_FOUND.into_response();
+                if is_overloaded && request.uri().path().starts_with(STANDBY) {
+                    return StatusCode::SERVICE_UNAVAILABLE.into_response();
                 }
                 next.run(request).await
             };
@@ -98,7 +98,11 @@ impl Cluster {
                 features: vec!["x".into()],
                 group: None,
             },
-            models: vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }],
+            models: vec![ModelSpec {
+                kind: "tree".into(),
+                params: dml_core::Recipe::default().apply(&Params::default()),
+                plan: once,
+            }],
             validation: Validation::Holdout(0.2),
             seed: units.into(),
             prepare: Plan { units, ..once },
@@ -108,7 +112,7 @@ impl Cluster {
         };
         let id = spec.id();
         for body in [Body::Dataset(table), Body::Training(Training { spec, priority: 0, stops: 0 })] {
-            self.dbs[OWNER].ask(Request::Create { body, name: None }).await.unwrap();
+            self.dbs[OWNER].ask(Request::create(body, None)).await.unwrap();
         }
         id
     }
@@ -125,7 +129,7 @@ impl Cluster {
         let engine = Arc::new(Engine::new(Registry::default()));
         let shared =
             WorkerState::new(link, engine, Options { slots: 1, ..Options::default() }, Resources::default());
-        let unit = claim(&shared).await.unwrap().admit(&shared.slots).unwrap();
+        let unit = admit(&shared.slots, &claim(&shared).await.unwrap()).unwrap();
         let should_claim = Arc::new(Notify::new());
         let worker =
             BusyWorker { shared: shared.clone(), unit, should_claim: should_claim.clone(), requests };
@@ -136,9 +140,9 @@ impl Cluster {
     }
 }
 
-async fn claim(shared: &WorkerState) -> Option<Grant> {
-    let request = claim_request(shared, None, 10 * SECOND)?;
-    Grant::all(shared.link.ask_extended(&request).await.unwrap()).pop()
+async fn claim(shared: &WorkerState) -> Option<dml_core::node::Assignment> {
+    let request = Request::Claim(free_claim(shared, None, 10 * SECOND)?);
+    granted(shared.link.ask(&request).await.unwrap())
 }
 
 impl BusyWorker {
@@ -169,10 +173,10 @@ async fn a_busy_worker_keeps_its_lease_with_one_request_in_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_jobs_and_cancellations_reach_a_worker_through_any_node_of_any_version() {
-    for (node, outdated) in [(OWNER, None), (OTHER, None), (OTHER, Some(OWNER)), (OTHER, Some(OTHER))] {
-        let case = format!("at node {node}, with {outdated:?} outdated");
-        let cluster = Cluster::start(outdated.as_slice()).await;
+async fn new_jobs_and_cancellations_reach_a_worker_through_any_node() {
+    for (node, overloaded) in [(OWNER, None), (OTHER, None), (OTHER, Some(OWNER))] {
+        let case = format!("at node {node}, with {overloaded:?} overloaded");
+        let cluster = Cluster::start(overloaded.as_slice()).await;
         let large = cluster.submit(100).await;
         let worker = cluster.add_worker(node).await;
         assert!(worker.requests_in(10 * SECOND).await <= 11, "{case}");
@@ -183,7 +187,7 @@ async fn new_jobs_and_cancellations_reach_a_worker_through_any_node_of_any_versi
             loop {
                 worker.should_claim.notified().await;
                 if let Some(grant) = claim(&worker.shared).await {
-                    return grant.assignment.lease.root;
+                    return grant.lease.root;
                 }
             }
         };
@@ -224,7 +228,7 @@ async fn a_grant_that_never_reaches_a_busy_worker_is_no_lost_lease() {
         let small = cluster.submit(1).await;
         for _ in 0..=dml_core::lease::MAX_LOST_LEASES {
             sleep(25 * SECOND).await;
-            let dropped = claim(&worker.shared).await.unwrap().assignment;
+            let dropped = claim(&worker.shared).await.unwrap();
             assert_eq!((dropped.lease.root, dropped.lost), (small, 0), "at node {node}");
         }
     }

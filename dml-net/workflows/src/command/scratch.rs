@@ -8,7 +8,6 @@ use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
-    literal,
     routes::FILE_PREFIX,
     view::{DatasetView, UploadOptions},
 };
@@ -95,7 +94,7 @@ impl Scratch {
         let client = context.client();
         let dataset = match dataset.strip_prefix(FILE_PREFIX) {
             Some(file) => client.import_file(file, &UploadOptions::default()).await?,
-            None => client.get_dataset(dataset).await?,
+            None => client.dataset(dataset).await?,
         };
         if self.is_typed() {
             let message = "holds months or times of day, which the step gets as dates, so they equal no string; import the \
@@ -109,7 +108,7 @@ impl Scratch {
         for column in &dataset.columns {
             self.input_types.insert(column.name.clone(), column.r#type);
         }
-        let body = client.content_in(&dataset.id.to_string(), self.format.media_type()).await?;
+        let body = client.content(&dataset.id.to_string(), self.format.media_type()).await?;
         let mut chunks = body.into_data_stream();
         let mut file = File::create(self.path().join(self.input_file(name))).await?;
         let mut written = 0;
@@ -135,7 +134,7 @@ impl Scratch {
         context.progress(format!("storing the output {name}"));
         let chunks = chunks_of(file);
         let dataset_name = format!("{}.{name}", context.default_name());
-        let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
+        let options = UploadOptions { name: Some(dataset_name), ..UploadOptions::default() };
         let mut uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
         if matches!(&uploaded, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::HeaderOnly))
             && let Some(table) = self.header_as_arrow(context, name).await?
@@ -156,7 +155,7 @@ impl Scratch {
         if !spellings.is_empty() {
             context.client().set_dataset_time_spellings(&dataset.id.to_string(), &spellings).await?;
         }
-        self.warn_of_empty_strings(context, name, &dataset.view).await?;
+        self.warn_of_empty_strings(context, name, &dataset).await?;
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(Some(dataset.id.to_string()))
     }

@@ -11,11 +11,9 @@ mod types;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use dml_core::{
-    Feature,
     ledger::{Annotations, DEFAULT_OWNER, Key, Namespace},
     workflow::{Definition, MAX_INPUT_BYTES, MAX_SOURCE_BYTES, MAX_STEPS, Parameter, RunState},
 };
-use dml_net_protocol::literal;
 
 pub(super) use self::syntax::CUSTOM;
 pub use self::syntax::schema;
@@ -60,14 +58,12 @@ pub fn check(source: &str) -> WorkflowCheck {
 #[doc(hidden)]
 pub fn check_with(source: &str, custom: &StepKinds) -> WorkflowCheck {
     match compile(source, custom) {
-        Ok((name, definition)) => {
-            literal!(WorkflowCheck {
-                errors: Vec::new(),
-                notes: trigger_warnings(&definition.triggers),
-                definition: Some(definition_view(&name, &definition))
-            })
-        }
-        Err(errors) => literal!(WorkflowCheck { errors, definition: None, notes: Vec::new() }),
+        Ok((name, definition)) => WorkflowCheck {
+            errors: Vec::new(),
+            notes: trigger_warnings(&definition.triggers),
+            definition: Some(definition_view(&name, &definition)),
+        },
+        Err(errors) => WorkflowCheck { errors, definition: None, notes: Vec::new() },
     }
 }
 
@@ -143,12 +139,6 @@ fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds)
         types::check(document, &definition.params, &mut steps);
         forecasts::check(document, &steps);
         definition.steps = steps.into_iter().map(|step| step.definition).collect();
-    }
-    if definition.cleanup {
-        // An earlier worker would not mark what it creates.
-        for step in &mut definition.steps {
-            step.requires.level = step.requires.level.max(Some(Feature::Retention.level()));
-        }
     }
     definition
 }

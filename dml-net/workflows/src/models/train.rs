@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::metrics::Report;
-use dml_core::{Effort, Params, RecordKind, Task, ledger::Reference, training::State};
+use dml_core::{Effort, Note, Params, RecordKind, Task, ledger::Reference, recipe::VERSION, training::State};
 use dml_net_protocol::{
     format::{counted, metric, parse_duration},
     routes::FILE_PREFIX,
     view::{
-        NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingDetails, TrainingRequest,
-        TrainingView, UploadOptions, report,
+        NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingRequest, TrainingView, UploadOptions,
+        report,
     },
 };
 use schemars::JsonSchema;
@@ -83,6 +83,9 @@ dml_compute::with_recipe_fields! {
         /// The resources that each work unit of the training needs.
         #[serde(default)]
         requires: NewRequirements,
+        /// Has no effect. A stored definition may have it, and must keep running.
+        #[schemars(skip)]
+        recipe: Option<u32>,
     }
 }
 
@@ -169,6 +172,7 @@ impl Step for Train {
         if arguments.target.is_none() && arguments.like.is_none() {
             return Err(StepError::permanent(MISSING_TARGET));
         }
+        warn_of_recipe(context, arguments.recipe);
         let mut options = arguments.fit_options();
         let forecast = dml_compute::forecast_options!(arguments, options);
         let mut data = match (&arguments.like, arguments.features) {
@@ -201,6 +205,16 @@ impl Step for Train {
     }
 }
 
+/// Warns that the argument `recipe` has no effect, if a step has it.
+pub(super) fn warn_of_recipe(context: &StepContext, stated: Option<u32>) {
+    if let Some(version) = stated {
+        let message = format!(
+            "recipe = {version} has no effect, because recipe {VERSION} always trains: remove it from the step"
+        );
+        context.add_notes(&[Note::warning("recipe-ignored", message)]);
+    }
+}
+
 /// Trains within a time limit, and returns the request of the result.
 async fn affordable_request(
     context: &StepContext,
@@ -214,7 +228,7 @@ async fn affordable_request(
     };
     context.release_slot();
     let mut running = None;
-    let show = |training: &TrainingDetails| {
+    let show = |training: &TrainingView| {
         if running.replace(training.id) != Some(training.id) {
             let client = context.client().clone();
             let created = training.clone();
@@ -239,14 +253,14 @@ pub(super) async fn submit(
     request: &TrainingRequest,
 ) -> Result<TrainingView, StepError> {
     let client = context.client();
-    let training = client.create_training(request).await?.training;
+    let training = client.create_training(request).await?;
     if training.state != State::Failed {
         return Ok(training);
     }
     // An identical request returns the stored failure. Such a training has no model, so deleting it loses nothing.
     context.log(format!("the training {} failed earlier: starting it over", training.id));
     client.delete(RecordKind::Training, &training.id.to_string()).await?;
-    Ok(client.create_training(request).await?.training)
+    Ok(client.create_training(request).await?)
 }
 
 /// Waits for a training without holding a slot, and describes its best model.
@@ -267,7 +281,7 @@ pub(super) async fn finish(
     context.on_cancel(async move { drop(client.cancel(&cancelled).await) });
     context.release_slot();
     let show =
-        |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
+        |training: &TrainingView| context.progress(format!("training: {:.0}%", training.progress * 100.0));
     let training = context.client().watch_training(&id, show).await?;
     context.add_notes(&training.notes);
     for model in &training.models {

@@ -8,9 +8,8 @@ use dml_compute::table::{InputFormats, OutputFormat, TimeSpellings, data_type, t
 use dml_core::{ColumnType, Note};
 use dml_net_client::client::upload_batches;
 use dml_net_protocol::{
-    literal,
     problem::Problem,
-    view::{DatasetDetails, UploadOptions},
+    view::{DatasetView, UploadOptions},
 };
 use dml_net_sql::{QueryResult, over_limit};
 use serde_json::{Map, Value};
@@ -59,14 +58,14 @@ impl ResultRows {
         self,
         summary: ResultSummary,
         name: &str,
-        tables: &[(String, DatasetDetails)],
+        tables: &[(String, DatasetView)],
         context: &StepContext,
     ) -> Result<String, StepError> {
         let client = context.client();
         let formats = summary.formats.clone();
         let spellings = summary.time_spellings.clone();
         let name = (!name.is_empty()).then(|| name.to_owned());
-        let options = literal!(UploadOptions { name, ..UploadOptions::default() });
+        let options = UploadOptions { name, ..UploadOptions::default() };
         let dataset = match self {
             Self::DuckDb(file) if file.is_final && summary.rows > 0 => {
                 client.create_dataset(&options, OutputFormat::Parquet.media_type(), file.bytes()?).await?

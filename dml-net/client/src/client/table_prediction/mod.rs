@@ -19,7 +19,7 @@ use dml_core::{Digest, Recipe};
 use dml_net_protocol::{
     problem::Problem,
     view::{
-        DatasetDetails, DownloadOptions, ModelView, NewRequirements, Note, PredictOptions, PredictionView,
+        DatasetView, DownloadOptions, ModelView, NewRequirements, Note, PredictOptions, PredictionView,
         ReadOptions,
     },
 };
@@ -90,7 +90,7 @@ pub struct TableRequest<'a> {
     /// The same model in this process, if it [needs that](PredictionModel::needs_download), and its description.
     pub local: Option<(LocalPredictor, String)>,
     /// The table to predict.
-    pub dataset: &'a DatasetDetails,
+    pub dataset: &'a DatasetView,
     /// True if the table was uploaded with the model's signature.
     pub is_decoded: bool,
     /// True if the cluster runs in this process.
@@ -209,7 +209,7 @@ impl Client {
             return None;
         }
         // The training dataset may have been deleted.
-        let training = self.get_dataset(&training_dataset.to_string()).await.ok()?;
+        let training = self.dataset(&training_dataset.to_string()).await.ok()?;
         let options = &training.notes.iter().find(is_options)?.message;
         let message = format!(
             "the training file was {options}; pass the same options if this table is written the same way"
@@ -221,11 +221,11 @@ impl Client {
 /// From recipe 3, a model without formats was trained without any. The dataset's notes may be of a later upload.
 fn stores_formats(model: &ModelView) -> bool {
     let recipe = Recipe::from_params(&model.params);
-    recipe.is_some_and(|recipe| recipe.formats.is_some() || recipe.rules().has_model_sections)
+    recipe.formats.is_some() || recipe.provenance().has_model_sections
 }
 
 impl PredictionSummary {
-    fn complete_document(&mut self, model: &ModelView, dataset: &DatasetDetails) {
+    fn complete_document(&mut self, model: &ModelView, dataset: &DatasetView) {
         if model.is_registered() {
             self.document["model_version"] = json!(model.name);
         }

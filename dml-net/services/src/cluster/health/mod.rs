@@ -9,7 +9,6 @@ use dml_net_protocol::{
     clock::cluster_time,
     compile_once,
     health::fraction,
-    literal,
     problem::Problem,
     view::{Alert, HealthView},
 };
@@ -30,7 +29,7 @@ impl Cluster<'_> {
         let query = ActivityQuery::LatestUsage;
         let (report, nodes, activity, bucket) = tokio::join!(
             link.health(&user.actor),
-            link.cluster_details(),
+            link.cluster(),
             link.activity(&query),
             link.bucket_failure()
         );
@@ -44,7 +43,11 @@ impl Cluster<'_> {
         alerts.extend(bucket.map(alerts::of_bucket));
         let mut disks = Vec::new();
         let mut expiries = Vec::new();
-        for node in &nodes {
+        // A db node remembers a worker for some seconds after its upgrade.
+        let mut mismatches = Vec::from_iter(&report.mismatches);
+        mismatches.retain(|mismatch| !nodes.iter().any(|node| node.active && node.id == mismatch.node));
+        // Such a node seems to have failed, but a mere restart would not help.
+        for node in nodes.iter().filter(|node| mismatches.iter().all(|mismatch| mismatch.node != node.id)) {
             // The samples of a node outlast it.
             let usage = usage.iter().find(|usage| node.active && usage.node == node.id);
             let sample = usage.and_then(|usage| usage.samples.last());
@@ -66,6 +69,7 @@ impl Cluster<'_> {
                 alert.message = alert.message.replacen(node, &format!("{node} on {host}"), 1);
             }
         }
+        alerts.extend(mismatches.into_iter().map(alerts::of_mismatch));
         let removals = link.incomplete_removals().await.into_iter();
         alerts.extend(removals.map(|message| Alert::critical("DmlRemovalIncomplete", None, message)));
         alerts.extend(alerts::of_snapshot(report.last_snapshot_ms, now_ms));
@@ -73,14 +77,14 @@ impl Cluster<'_> {
         alerts.extend(ModelAlerts::read(self.0, &ledger, &report, deadline).await.into_alerts());
         alerts.sort_by_key(|alert| alert.severity);
         let share = report.shares.iter().find(|share| share.owner == own);
-        Ok(literal!(HealthView {
+        Ok(HealthView {
             alerts,
             ledger_use: fraction(report.ledger.bytes, report.ledger.quota),
             share_use: share.map(|share| fraction(share.bytes, share.limit)),
             disk_use: disks.into_iter().reduce(f64::max),
             last_snapshot_ms: report.last_snapshot_ms,
             certificate_expires_ms: expiries.into_iter().min(),
-        }))
+        })
     }
 
     /// Records that a complete snapshot has just ended.
