@@ -397,11 +397,6 @@ impl Leases {
             .chain(backups)
             .chain(self.affinity.keys().chain(self.cursors.keys()).copied())
     }
-
-    /// Returns the number of leases that `worker` holds.
-    pub fn held_by(&self, worker: &str) -> u32 {
-        self.held.by_slot().keys_where(|held| held.worker == worker).len() as u32
-    }
 }
 
 #[cfg(test)]
@@ -496,7 +491,7 @@ mod tests {
         let mut leases = Leases::new(LEASE, 0);
         let a = leases.grant(at(0), slot(0), ROOT, "a");
         let b = leases.grant(at(0), slot(1), ROOT, "b");
-        assert_eq!((leases.holder(&a), leases.held_by("a")), (Some("a"), 1));
+        assert_eq!(leases.holder(&a), Some("a"));
         assert_eq!(leases.release_all("a", false), [slot(0)]);
         assert_eq!((leases.holder(&a), leases.holder(&b)), (None, Some("b")));
     }

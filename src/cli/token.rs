@@ -25,7 +25,6 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             let mut request = TokenRequest::new(label, scope);
             request.expires_in = expires;
             request.deployments = deployment;
-            // A worker of an earlier version rejects the field, so it is sent only if it matters.
             request.owner = (owner != DEFAULT_OWNER).then(|| owner.clone());
             let mut token = session.client.create_token(&request).await?;
             warn_of_missing(session, &owner, &token.deployments).await;

@@ -2,7 +2,6 @@
 
 mod amounts;
 mod budgets;
-mod fifth_options;
 mod honest_scores;
 mod out_of_fold;
 mod own_validation;
@@ -10,6 +9,7 @@ mod released;
 mod requests;
 mod results;
 mod round_trips;
+mod time_and_text;
 
 use dml::{
     Client, Peer,

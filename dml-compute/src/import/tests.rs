@@ -13,8 +13,7 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 use super::{protobuf::field, *};
 use crate::{
     Registry,
-    model::rows_from_json,
-    table::{Limits, ReadOptions, prepend_columns, read_rows},
+    table::{Limits, ReadOptions, RowDecoder, prepend_columns, read_rows},
 };
 
 const BOOSTER: &str = include_str!("fixtures/mlflow/model.lgb");
@@ -112,7 +111,9 @@ fn the_original_column_names_need_no_declaration() {
     );
     assert_eq!(positives(&model, b"plan,age years\n10,55\n10,30\n"), [true, false]);
     let row = serde_json::from_value(json!({"age years": 55, "plan": 10})).unwrap();
-    assert_eq!(floats(&rows_from_json(&[&model], vec![row], &[]).unwrap().0, "age_years"), [55.0]);
+    let decoded =
+        RowDecoder::new(model.signature(), ReadOptions::default()).decode_json(&[row], &[]).unwrap();
+    assert_eq!(floats(&decoded.rows, "age_years"), [55.0]);
 }
 
 #[test]

@@ -100,8 +100,8 @@ pub use threshold_goal::THRESHOLD_METRICS;
 pub(crate) use threshold_goal::unknown_threshold;
 #[doc(hidden)]
 pub use threshold_goal::{COST, ThresholdGoal};
-pub use warnings::{baseline_warning, leakage_warning};
-pub(crate) use warnings::{joint_leakage_warning, perfect_score_features};
+pub use warnings::baseline_warning;
+pub(crate) use warnings::{leakage_warning, perfect_score_features};
 pub(crate) use weights::{Weight, WeightScale};
 
 use crate::learner::Scores;

@@ -347,7 +347,7 @@ fn leakage_needs_a_nearly_perfect_model_that_relies_on_one_feature() {
         let report = Report { values: [(metric.into(), score)].into(), ..Report::default() };
         let worse = ["a", "b"].map(String::from).into_iter().zip(worse).collect();
         let permutation = PermutationImportance { metric: metric.into(), rows: 100, worse };
-        leakage_warning("y", &report, &permutation).map(|note| note.columns.concat())
+        leakage_warning("y", &report, &permutation, 1).map(|note| note.columns.concat())
     };
     assert_eq!(column("r2", 0.999, [-0.1, 50.0]).as_deref(), Some("b"));
     assert_eq!(column("accuracy", 1.0, [0.01, 0.0]).as_deref(), Some("a"));

@@ -8,13 +8,8 @@ use crate::table::Note;
 /// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
 const LEAKAGE_THRESHOLD: f64 = 0.99;
 
-/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one of several features.
-pub fn leakage_warning(target: &str, report: &Report, permutation: &PermutationImportance) -> Option<Note> {
-    joint_leakage_warning(target, report, permutation, 1)
-}
-
-/// Like [`leakage_warning`], for up to `max_columns` features together.
-pub(crate) fn joint_leakage_warning(
+/// Returns the warning `target-leakage` if a model is almost perfect and relies on at most `max_columns` of its features.
+pub(crate) fn leakage_warning(
     target: &str,
     report: &Report,
     permutation: &PermutationImportance,
@@ -63,7 +58,7 @@ pub(crate) fn perfect_score_features(
 
     let accuracy = report.score(Metric::Accuracy).filter(|_| !is_accurate_by_imbalance(report));
     let r2 = report.score(Metric::R2);
-    if let Some(note) = joint_leakage_warning("", report, permutation, 2) {
+    if let Some(note) = leakage_warning("", report, permutation, 2) {
         return Some((r2.or(accuracy)?, note.columns));
     }
     let score = match r2 {

@@ -1,18 +1,17 @@
-//! The columns that a model needs, and reading them from files and from JSON rows.
+//! The columns that a model needs, and reading them from files.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray};
 use arrow_schema::{Field, Schema};
 use dml_core::ColumnType;
-use serde_json::{Map, Value};
 
 use super::{Model, signature_of};
 use crate::{
     preprocess::pipeline::EncodedFeature,
     table::{
-        self, CategoriesByValue, InputSignature, Location, ReadOptions, RowDecoder, TableError, TableReader,
-        column_type, match_names,
+        self, CategoriesByValue, Location, ReadOptions, RowDecoder, TableError, TableReader, column_type,
+        match_names,
     },
 };
 
@@ -122,23 +121,4 @@ fn restore_spellings(
 /// Returns a reader for the features of all `models`, such as the members of an ensemble. See [`Model::reader`].
 pub fn reader_for(models: &[&Model], options: ReadOptions) -> TableReader {
     RowDecoder::new(signature_of(models), options).reader()
-}
-
-/// Converts JSON rows to a batch for `models`, which must have the same features. Also returns the columns `keep`,
-/// which need not be features.
-///
-/// Keys may differ from the features in case and spacing, and any other key is an error. The values of features that no
-/// model uses are not parsed.
-pub fn rows_from_json(
-    models: &[&Model],
-    rows: Vec<Map<String, Value>>,
-    keep: &[String],
-) -> Result<(RecordBatch, RecordBatch), TableError> {
-    if models.is_empty() {
-        return Err(TableError::EmptyFile);
-    }
-    let signatures: Vec<_> = models.iter().map(|model| model.pipeline_signature()).collect();
-    let decoded = RowDecoder::new(InputSignature::union(&signatures), ReadOptions::default())
-        .decode_json(&rows, keep)?;
-    Ok((decoded.rows, decoded.kept))
 }

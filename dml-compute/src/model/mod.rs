@@ -70,7 +70,7 @@ pub use explain::OutputOptions;
 pub(crate) use floor::{ceiling_for, floor_for};
 #[doc(hidden)]
 pub use imported::ExternalScorer;
-pub use inputs::{reader_for, rows_from_json};
+pub use inputs::reader_for;
 pub(crate) use intervals::append_bounds;
 pub use signature::{FEATURE_SET_MARKER, signature_of};
 pub use threshold::class_index;

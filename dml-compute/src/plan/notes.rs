@@ -15,8 +15,8 @@ use crate::{
     WorkError,
     engine::{LEAKAGE, Shortlist, Survey, resolution_note, target_notes, with_exclusion},
     metrics::{
-        baseline_warning, detects_rare_class, has_significant_gain, joint_leakage_warning,
-        perfect_score_features, probability_warning,
+        baseline_warning, detects_rare_class, has_significant_gain, leakage_warning, perfect_score_features,
+        probability_warning,
     },
     table::{DATE_INDEX, Note, counted, is_identifier_name},
 };
@@ -115,7 +115,7 @@ fn unsurveyed_leakage_note(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Op
     let permutation = leaderboard.reports[best].as_ref()?.permutation.as_ref()?;
     // Recipes 1 and 2 suspect only a single column.
     let max_columns = if provenance.version >= 3 { 2 } else { 1 };
-    joint_leakage_warning(&spec.problem.target, leaderboard.report(best)?, permutation, max_columns)
+    leakage_warning(&spec.problem.target, leaderboard.report(best)?, permutation, max_columns)
 }
 
 /// Returns the best model but the ensemble, which is not permuted itself.

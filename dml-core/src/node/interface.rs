@@ -76,7 +76,7 @@ pub enum Effect {
     },
 }
 
-/// What a node knows of its cluster and needs after a restart.
+/// The cluster state that a node needs after a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Remembered {
     /// For [`Node::restore_removed`](super::Node::restore_removed). Persist it before the members.

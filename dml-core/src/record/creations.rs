@@ -47,7 +47,7 @@ impl Counters {
     }
 }
 
-/// What the deletions of a resource have observed. It passes from each generation to the next.
+/// The state that the deletions of a resource have observed. It passes from each generation to the next.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Deletions {

@@ -1,4 +1,4 @@
-//! What a db node knows about an edit of a description and tags: its place in the order, and the fields that it sets.
+//! An edit of a description and tags, as a db node sees it: its place in the order, and the fields that it sets.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

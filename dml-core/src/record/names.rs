@@ -33,7 +33,7 @@ pub struct Names {
     pub(crate) creations: Counters,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) uses: Counters,
-    /// What the deletions of this and of earlier generations have observed.
+    /// The state observed by the deletions of this and of earlier generations.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) deletions: Deletions,
     /// The [digests](super::creations::assignment_digest) of the assignments that deletions have observed.

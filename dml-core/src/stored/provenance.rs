@@ -1,4 +1,4 @@
-//! What the recipe version of a stored training or model says about its records and bytes.
+//! The layout of the records and bytes of a stored training or model, by its recipe version.
 
 use alloc::{format, string::String};
 

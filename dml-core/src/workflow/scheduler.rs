@@ -451,18 +451,10 @@ impl Scheduler {
         workers().any(|worker| worker.can_hold(step)) && !workers().any(|worker| worker.can_run(owner, step))
     }
 
-    /// Like [`Self::obstacle`], but also considers whether the workers run programs for `owner`.
-    pub fn obstacle_for(&self, now: Duration, owner: &str, step: &StepDefinition) -> Option<String> {
-        self.find_obstacle(now, Some(owner), step).map(|obstacle| obstacle.to_string())
-    }
-
-    /// Returns the reason why none of the live workers can ever run a step, if that is so.
-    pub fn obstacle(&self, now: Duration, step: &StepDefinition) -> Option<String> {
-        self.find_obstacle(now, None, step).map(|obstacle| obstacle.to_string())
-    }
-
+    /// Returns the reason why none of the live workers can ever run a step, if that is so. With an `owner`, it also
+    /// considers whether the workers run that owner's programs.
     #[doc(hidden)]
-    pub fn find_obstacle<'a>(
+    pub fn obstacle<'a>(
         &self,
         now: Duration,
         owner: Option<&'a str>,

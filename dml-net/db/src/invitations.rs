@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_core::{
-    Body, Digest, ErrorCode, Scope, Token,
+    Body, Digest, ErrorCode, NodeId, Scope, Token,
     node::{Request, Response},
 };
 use dml_net_protocol::{
@@ -128,7 +128,12 @@ async fn grant(
     let bad_key =
         || Problem::of(ErrorCode::BadKey, "the key must be an uncompressed P-256 point in hexadecimal");
     let public_key = parse_public_key(public_key).ok_or_else(bad_key)?;
-    let mut machine = machine_for(db, id, application, &public_key).await?;
+    let unsigned = || Problem::of(ErrorCode::BadKey, "the application is not signed with its key");
+    let applicant = application.applicant.as_ref().ok_or_else(unsigned)?;
+    if !verify_signature(&public_key, &application.secret, &applicant.signature) {
+        return Err(unsigned());
+    }
+    let mut machine = machine_for(db, id, application.role, applicant.db, &public_key).await?;
     if dispatch(db, Request::Redeem { id }).await? != Response::Done {
         return Err(spent());
     }
@@ -145,17 +150,14 @@ async fn grant(
         machine.add_token(Token::id_of(secret.reveal()), MachineToken::OWN);
         admission.token = Some((name.clone(), secret));
     }
-    // A machine of release 0.4.0 does not check its callers, so it is listed only after its upgrade.
-    if let Some(applicant) = &application.applicant {
-        machine.profile.report(&applicant.host, &application.listeners, now().as_millis() as u64);
-        let mut addition = MachineList::default();
-        addition.machines.insert(Digest::of(&public_key), machine);
-        db.state.machines.list.merge(&addition);
-        machines::publish(db).await?;
-        let signer = db.state.identity.as_ref().filter(|_| application.role == MachineRole::Member);
-        admission.introduction = signer.and_then(|signer| Introduction::sign(signer, &addition));
-        admission.machines = MachineList::clone(&db.state.machines.list.get());
-    }
+    machine.profile.report(&applicant.host, &application.listeners, now().as_millis() as u64);
+    let mut addition = MachineList::default();
+    addition.machines.insert(Digest::of(&public_key), machine);
+    db.state.machines.list.merge(&addition);
+    machines::publish(db).await?;
+    let signer = db.state.identity.as_ref().filter(|_| application.role == MachineRole::Member);
+    admission.introduction = signer.and_then(|signer| Introduction::sign(signer, &addition));
+    admission.machines = MachineList::clone(&db.state.machines.list.get());
     tracing::info!(name, token = %id.short(), "machine joined with an invitation");
     Ok(name)
 }
@@ -164,33 +166,21 @@ async fn grant(
 async fn machine_for(
     db: &Db,
     invitation: Digest,
-    application: &Application,
+    role: MachineRole,
+    id: NodeId,
     public_key: &[u8],
 ) -> Result<MachineRecord, Problem> {
     let list = db.state.machines.list.get();
-    let role = application.role;
     let mut name = match role == MachineRole::Worker {
         true => Principal::worker().name(),
         false => format!("{}-{}", role.name(), invitation.short()),
     };
-    let Some(applicant) = &application.applicant else {
-        if list.is_closed() && role != MachineRole::Client {
-            let detail =
-                "this cluster has removed a member, which this version of dml would still trust: upgrade dml";
-            return Err(Problem::of(ErrorCode::BadKey, detail));
-        }
-        return Ok(MachineRecord::new(role, name, None));
-    };
-    if !verify_signature(public_key, &application.secret, &applicant.signature) {
-        return Err(Problem::of(ErrorCode::BadKey, "the application is not signed with its key"));
-    }
     let cannot_return = || {
         let detail = "this directory's machine has been removed from the cluster: join with an empty directory, such as \
                       another one with --data; the invitation is still valid";
         Problem::of(ErrorCode::Revoked, detail)
     };
     if role == MachineRole::Member {
-        let id = applicant.db;
         name = id.to_string();
         let is_removed = db.state.inbox.inspect(move |node| node.removed().contains(&id)).await;
         if is_removed == Some(true) || db.is_revoked(&name) {

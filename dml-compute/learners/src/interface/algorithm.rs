@@ -139,12 +139,6 @@ impl Param {
         }
     }
 
-    /// Returns true if the name ends in `.COLUMN`, as `monotone.COLUMN` does. Such a hyperparameter may be given
-    /// once per column, with the column's name in place of `COLUMN`. It is omitted unless it is given.
-    pub fn is_per_column(&self) -> bool {
-        self.name.ends_with(".COLUMN")
-    }
-
     /// Returns true if `name` refers to this hyperparameter.
     pub fn matches(&self, name: &str) -> bool {
         self.prefix().map_or(name == self.name, |prefix| name.starts_with(prefix))

@@ -58,12 +58,7 @@ impl CoordinateDescent {
     }
 
     /// Sweeps until the movement is negligible relative to the first sweep, at most `max_sweeps` times.
-    pub fn converge(&mut self, max_sweeps: usize) {
-        self.try_converge(max_sweeps, Interrupt::NEVER).unwrap_or_default()
-    }
-
-    /// Runs [`Self::converge`] until it is interrupted.
-    pub(super) fn try_converge(&mut self, max_sweeps: usize, interrupt: Interrupt) -> Result<(), WorkError> {
+    pub(super) fn converge(&mut self, max_sweeps: usize, interrupt: Interrupt) -> Result<(), WorkError> {
         let first = self.sweep();
         for _ in 1..max_sweeps {
             interrupt.check()?;
@@ -113,7 +108,7 @@ mod tests {
             rows.iter().for_each(|row| matrix.add_outer_product(row, 1.0));
             (0..4).for_each(|i| *matrix.at_mut(i, i) += 0.1);
             let mut solver = CoordinateDescent::new(&matrix, gradient.clone(), vec![l1, l1, l1, 0.0], vec![0.0; 4]);
-            solver.converge(100_000);
+            solver.converge(100_000, Interrupt::NEVER).unwrap();
             let product = matrix.mul_vec(solver.point());
             for j in 0..4 {
                 prop_assert!((product[j] + gradient[j] - solver.gradient()[j]).abs() < 1e-6);

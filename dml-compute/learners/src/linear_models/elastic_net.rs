@@ -35,11 +35,7 @@ impl LeastSquares for ElasticNet {
         ]
     }
 
-    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        self.try_solve(moments, params, Interrupt::NEVER)
-    }
-
-    fn try_solve(
+    fn solve(
         &self,
         moments: &GramStats,
         params: &Params,
@@ -49,6 +45,6 @@ impl LeastSquares for ElasticNet {
         let ratio = params.float("l1_ratio");
         let l1 = alpha * ratio;
         let l2 = alpha * (1.0 - ratio);
-        moments.try_solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"), interrupt)
+        moments.solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"), interrupt)
     }
 }

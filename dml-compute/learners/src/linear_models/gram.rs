@@ -78,17 +78,12 @@ pub trait LeastSquares: Send + Sync + 'static {
     }
 
     /// Solves for the model, given the statistics and validated hyperparameters.
-    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
-
-    /// Runs [`LeastSquares::solve`] until it is interrupted.
-    fn try_solve(
+    fn solve(
         &self,
         moments: &GramStats,
         params: &Params,
-        _: Interrupt,
-    ) -> Result<LinearModel, WorkError> {
-        self.solve(moments, params)
-    }
+        interrupt: Interrupt,
+    ) -> Result<LinearModel, WorkError>;
 }
 
 /// Returns an [`Algorithm`] with the properties common to least squares algorithms.
@@ -156,7 +151,7 @@ impl<L: LeastSquares> Learner for L {
     ) -> Result<Reduced<(), LinearModel>, WorkError> {
         let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Number)?;
         drop(partials);
-        self.try_solve(&moments, fit.params, fit.interrupt()).map(Reduced::Done)
+        self.solve(&moments, fit.params, fit.interrupt()).map(Reduced::Done)
     }
 }
 
@@ -363,51 +358,26 @@ impl GramStats {
     /// Minimizes the sum of squared errors plus `alpha` times the squared L2 norm of the weights, for each
     /// target. The intercept is not penalized. For a rank-deficient matrix and `alpha` 0, the result is
     /// approximately the minimum-norm solution.
-    pub fn solve_all(&self, alpha: f64) -> Result<Vec<LinearModel>, WorkError> {
-        self.try_solve_all(alpha, Interrupt::NEVER)
-    }
-
-    /// Runs [`GramStats::solve_all`] until it is interrupted.
-    pub(super) fn try_solve_all(
-        &self,
-        alpha: f64,
-        interrupt: Interrupt,
-    ) -> Result<Vec<LinearModel>, WorkError> {
+    pub(super) fn solve_all(&self, alpha: f64, interrupt: Interrupt) -> Result<Vec<LinearModel>, WorkError> {
         let width = self.width();
         let mut matrix = self.gram_matrix();
         for j in (0..width).filter(|&j| !self.is_constant(j)) {
             *matrix.at_mut(j, j) += alpha;
         }
         let b: Vec<Vec<f64>> = (0..self.targets).map(|t| self.target_products(t)).collect();
-        let weights = matrix.try_solve_all(&b, interrupt)?.ok_or_else(no_solution)?;
+        let weights = matrix.solve_all(&b, interrupt)?.ok_or_else(no_solution)?;
         Ok(weights.into_iter().enumerate().map(|(t, weights)| self.model_for(t, weights)).collect())
     }
 
     /// Runs [`GramStats::solve_all`] for a single target.
-    pub fn solve(&self, alpha: f64) -> Result<LinearModel, WorkError> {
-        self.try_solve(alpha, Interrupt::NEVER)
-    }
-
-    /// Runs [`GramStats::solve`] until it is interrupted.
-    pub(super) fn try_solve(&self, alpha: f64, interrupt: Interrupt) -> Result<LinearModel, WorkError> {
-        self.try_solve_all(alpha, interrupt)?.pop().ok_or_else(no_solution)
+    pub(super) fn solve(&self, alpha: f64, interrupt: Interrupt) -> Result<LinearModel, WorkError> {
+        self.solve_all(alpha, interrupt)?.pop().ok_or_else(no_solution)
     }
 
     /// Minimizes `|errors|² / 2 rows + l1 * |w| + l2 / 2 * |w|²` for the first target by coordinate descent.
     /// Stops after `max_iter` sweeps, or when the duality gap is at most `tol` times the target's centered
     /// sum of squares (as in scikit-learn).
-    pub fn solve_elastic_net(
-        &self,
-        l1: f64,
-        l2: f64,
-        tol: f64,
-        max_iter: i64,
-    ) -> Result<LinearModel, WorkError> {
-        self.try_solve_elastic_net(l1, l2, tol, max_iter, Interrupt::NEVER)
-    }
-
-    /// Runs [`GramStats::solve_elastic_net`] until it is interrupted.
-    pub(super) fn try_solve_elastic_net(
+    pub(super) fn solve_elastic_net(
         &self,
         l1: f64,
         l2: f64,
@@ -475,14 +445,9 @@ impl GramStats {
 
     /// Returns the encoded columns that are neither (nearly) constant nor linear combinations of earlier
     /// columns.
-    pub fn independent_columns(&self) -> Vec<usize> {
-        self.try_independent_columns(Interrupt::NEVER).unwrap_or_default()
-    }
-
-    /// Runs [`GramStats::independent_columns`] until it is interrupted.
-    pub(super) fn try_independent_columns(&self, interrupt: Interrupt) -> Result<Vec<usize>, WorkError> {
+    pub(super) fn independent_columns(&self, interrupt: Interrupt) -> Result<Vec<usize>, WorkError> {
         let limit = self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX);
-        self.gram_matrix().try_independent_columns(limit, interrupt)
+        self.gram_matrix().independent_columns(limit, interrupt)
     }
 
     fn width(&self) -> usize {
@@ -597,7 +562,7 @@ mod tests {
             let x = row as f64 / 5000.0;
             (vec![x], 1e9 + 3.0 * x + testing::noise(row, 0))
         });
-        let whole = GramStats::of(&table, 1, TargetEncoding::Number).solve(1.0).unwrap();
+        let whole = GramStats::of(&table, 1, TargetEncoding::Number).solve(1.0, Interrupt::NEVER).unwrap();
         let parts =
             testing::run_chunked(&Ridge, &table, &Params::default(), Task::Regression, 0, 1, None).unwrap();
         assert!((parts.weights[0] - whole.weights[0]).abs() < 1e-4, "{parts:?} {whole:?}");

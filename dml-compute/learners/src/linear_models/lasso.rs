@@ -61,11 +61,7 @@ impl LeastSquares for Lasso {
         vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0))]
     }
 
-    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        self.try_solve(moments, params, Interrupt::NEVER)
-    }
-
-    fn try_solve(
+    fn solve(
         &self,
         moments: &GramStats,
         params: &Params,
@@ -73,7 +69,7 @@ impl LeastSquares for Lasso {
     ) -> Result<LinearModel, WorkError> {
         let solve = |scale: f64| {
             let l1 = params.float("alpha") * scale;
-            moments.try_solve_elastic_net(l1, 0.0, params.float("tol"), params.int("max_iter"), interrupt)
+            moments.solve_elastic_net(l1, 0.0, params.float("tol"), params.int("max_iter"), interrupt)
         };
         if params.text("alpha_scale") != "noise" {
             return solve(1.0);

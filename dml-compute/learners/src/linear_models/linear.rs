@@ -18,17 +18,8 @@ impl LeastSquares for Linear {
         Algorithm { default: true, ..gram::algorithm("linear", about, vec![]) }
     }
 
-    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        self.try_solve(moments, params, Interrupt::NEVER)
-    }
-
-    fn try_solve(
-        &self,
-        moments: &GramStats,
-        _: &Params,
-        interrupt: Interrupt,
-    ) -> Result<LinearModel, WorkError> {
-        moments.try_solve(0.0, interrupt)
+    fn solve(&self, moments: &GramStats, _: &Params, interrupt: Interrupt) -> Result<LinearModel, WorkError> {
+        moments.solve(0.0, interrupt)
     }
 }
 

@@ -72,7 +72,7 @@ impl Learner for LinfaLinear {
     fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<LinearModel, WorkError> {
         let moments = gram::unit(fit, index, TargetEncoding::Number)?;
         let kept = GramStats::sum(&[moments], fit.rows.width(), TargetEncoding::Number)?
-            .try_independent_columns(fit.interrupt())?;
+            .independent_columns(fit.interrupt())?;
         let system = reduced_system(fit, &kept)?;
         let (x, y) = system.view().split_at(Axis(1), kept.len() + 1);
         let data = DatasetBase::new(x, y.column(0));

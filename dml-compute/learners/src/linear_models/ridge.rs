@@ -32,16 +32,12 @@ impl LeastSquares for Ridge {
         vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0))]
     }
 
-    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        self.try_solve(moments, params, Interrupt::NEVER)
-    }
-
-    fn try_solve(
+    fn solve(
         &self,
         moments: &GramStats,
         params: &Params,
         interrupt: Interrupt,
     ) -> Result<LinearModel, WorkError> {
-        moments.try_solve(params.float("alpha"), interrupt)
+        moments.solve(params.float("alpha"), interrupt)
     }
 }

@@ -69,7 +69,7 @@ impl Learner for RidgeClassifier {
         let weights = fit.class_weights();
         let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Classes(&weights))?;
         drop(partials);
-        let models = moments.try_solve_all(fit.params.float("alpha"), fit.interrupt())?;
+        let models = moments.solve_all(fit.params.float("alpha"), fit.interrupt())?;
         let row = |LinearModel { intercept, mut weights }| {
             weights.push(intercept);
             weights

@@ -122,16 +122,11 @@ impl SymmetricMatrix {
     /// Solves `self * x = b` for a positive semidefinite matrix, approximately if no exact solution exists.
     /// Unknowns with a zero diagonal element are set to zero. Returns `None` if the values are not finite.
     pub fn solve(&self, b: &[f64]) -> Option<Vec<f64>> {
-        self.solve_all(&[b.to_vec()])?.pop()
+        self.solve_all(&[b.to_vec()], Interrupt::NEVER).ok()??.pop()
     }
 
     /// Runs [`Self::solve`] for several right-hand sides with one factorization.
-    pub fn solve_all(&self, sides: &[Vec<f64>]) -> Option<Vec<Vec<f64>>> {
-        self.try_solve_all(sides, Interrupt::NEVER).ok()?
-    }
-
-    /// Runs [`Self::solve_all`] until it is interrupted.
-    pub(super) fn try_solve_all(
+    pub(super) fn solve_all(
         &self,
         sides: &[Vec<f64>],
         interrupt: Interrupt,
@@ -160,12 +155,7 @@ impl SymmetricMatrix {
     }
 
     /// Returns up to `limit` columns that are not (nearly) linear combinations of earlier columns.
-    pub fn independent_columns(&self, limit: usize) -> Vec<usize> {
-        self.try_independent_columns(limit, Interrupt::NEVER).unwrap_or_default()
-    }
-
-    /// Runs [`Self::independent_columns`] until it is interrupted.
-    pub(super) fn try_independent_columns(
+    pub(super) fn independent_columns(
         &self,
         limit: usize,
         interrupt: Interrupt,
@@ -334,8 +324,8 @@ mod tests {
                 vec![a, 2.0 * a, 0.0, b, a - b, f64::from(i * i % 7)]
             })
             .collect();
-        assert_eq!(gram(&rows, 6).independent_columns(9), [0, 3, 5]);
-        assert_eq!(gram(&rows, 6).independent_columns(2), [0, 3]);
+        assert_eq!(gram(&rows, 6).independent_columns(9, Interrupt::NEVER).unwrap(), [0, 3, 5]);
+        assert_eq!(gram(&rows, 6).independent_columns(2, Interrupt::NEVER).unwrap(), [0, 3]);
     }
 
     #[test]

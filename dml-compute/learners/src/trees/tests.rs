@@ -70,7 +70,7 @@ fn a_forest_with_many_classes_is_sparse_and_predicts_like_the_plain_form() {
         assert_eq!(model.predict(&x), plain.predict(&x));
     }
     assert_eq!(model.importance(), plain.importance());
-    // Partial results in the plain form, as an older worker wrote them, reduce to the same model.
+    // Partial results in the plain form, as stored results may have it, reduce to the same model.
     assert_eq!(TreeEnsemble::averaging(Task::Classification, 2, plain.trees().to_vec()).unwrap(), model);
 }
 

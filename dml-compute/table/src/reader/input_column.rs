@@ -1,13 +1,10 @@
-//! Reading rows for prediction whose columns are known from an example table instead of a model.
+//! The columns of rows for prediction that are known from an example table instead of a model.
 
 use arrow_array::{Array, cast::AsArray};
 use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
-use super::TableReader;
-use crate::{
-    InputFormats, InputSignature, MISSING_MARKERS, ReadOptions, RowDecoder, SignatureColumn, column_type,
-};
+use crate::{MISSING_MARKERS, column_type};
 
 /// A column of an example table, with what is needed to read later files in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,18 +40,5 @@ impl InputColumn {
     /// Returns the type that new values must have. An integer column accepts any number.
     pub fn accepted_type(&self) -> ColumnType {
         if self.r#type == ColumnType::Integer { ColumnType::Float } else { self.r#type }
-    }
-}
-
-impl TableReader {
-    /// Like `Model::reader`, for a table that must have the columns `required` and may have
-    /// those named in `optional`.
-    pub fn for_columns(options: ReadOptions, required: &[InputColumn], optional: Vec<String>) -> Self {
-        let formats = InputFormats::default();
-        let mut signature = InputSignature::of_columns(required, |_| true, &formats);
-        let optional =
-            optional.iter().map(|name| SignatureColumn::new(name, ColumnType::Text, false, &formats));
-        signature.columns.extend(optional);
-        RowDecoder::new(signature, options).reader()
     }
 }

@@ -196,12 +196,6 @@ impl TableReader {
         }
     }
 
-    /// Sets the size limits.
-    #[must_use]
-    pub fn with_limits(self, limits: Limits) -> Self {
-        Self { limits, ..self }
-    }
-
     /// Lowers the size to which compressed input may expand.
     #[must_use]
     pub fn with_max_expanded_bytes(self, max_expanded_bytes: u64) -> Self {

@@ -189,12 +189,21 @@ fn steps_are_granted_by_priority_resources_and_parallelism() {
     assert!(model.begin(&busy).is_empty());
     assert_eq!(names(&model.begin(&claim("idle", 100))), ["large", "each", "each"]);
     model.pass(3);
-    let obstacle =
-        model.scheduler.obstacle(model.now, &model.ledger.definition_of(model.runs("w")[0]).steps[2]);
-    assert_eq!(obstacle.unwrap(), "no worker has the label 'gpu'");
+    let obstacle = |step| model.scheduler.obstacle(model.now, None, step).unwrap().to_string();
+    assert_eq!(
+        obstacle(&model.ledger.definition_of(model.runs("w")[0]).steps[2]),
+        "no worker has the label 'gpu'"
+    );
     let mut query = step("query", &[]);
     query.capabilities.insert("engine=duckdb".into());
-    assert!(model.scheduler.obstacle(model.now, &query).unwrap().starts_with("no worker has DuckDB"));
+    assert!(
+        model
+            .scheduler
+            .obstacle(model.now, None, &query)
+            .unwrap()
+            .to_string()
+            .starts_with("no worker has DuckDB")
+    );
     busy.resources.labels.insert("gpu".into());
     assert_eq!(names(&model.begin(&busy)), ["labeled"]);
 }
@@ -215,7 +224,14 @@ fn a_command_waits_for_a_worker_that_permits_its_owner() {
     };
     assert_eq!(names(&model.begin(&worker_of("others"))), ["plain"]);
     model.pass(3);
-    assert!(model.scheduler.obstacle_for(model.now, &owner, &script).unwrap().contains("--exec-owners"));
+    assert!(
+        model
+            .scheduler
+            .obstacle(model.now, Some(&owner), &script)
+            .unwrap()
+            .to_string()
+            .contains("--exec-owners")
+    );
     let backlog = model.scheduler.backlog(u64::MAX, &model.ledger);
     assert!(backlog.keys().any(|(_, needs)| needs.contains(&format!("exec-owner={owner}"))));
     assert_eq!(names(&model.begin(&worker_of(&owner))), ["script"]);

@@ -231,7 +231,7 @@ impl Reader<'_> {
     ) -> (StepStatus, Vec<ItemView>) {
         let stored = &run.steps[index];
         let obstacle = (stored.state == StepState::Running)
-            .then(|| self.scheduler.find_obstacle(self.now, Some(run.key.owner()), step))
+            .then(|| self.scheduler.obstacle(self.now, Some(run.key.owner()), step))
             .flatten();
         let mut items: Vec<ItemView> =
             (0..stored.items.len()).map(|item| self.item(run, index, item, obstacle, has_details)).collect();

@@ -64,11 +64,6 @@ impl Identity {
 
     /// Returns the signer of `proof` if it is an administrator of this cluster, and the proof is recent and
     /// for `path`.
-    pub fn verify_admin_proof(&self, proof: &str, path: &str, now: Duration) -> Option<Principal> {
-        Principal::from_name(&self.admin_proof_signer(proof, path, now)?.name).ok()
-    }
-
-    /// Like [`Self::verify_admin_proof`], with the signer's key.
     #[doc(hidden)]
     pub fn admin_proof_signer(&self, proof: &str, path: &str, now: Duration) -> Option<CertificateId> {
         let (at, signed) = proof.split_once('.')?;
@@ -111,15 +106,15 @@ mod tests {
         let proof = |of: &Identity| of.sign_admin_proof(PATH, now).unwrap().to_str().unwrap().to_string();
         let admin = key.certify(Principal::admin(), &[]).unwrap();
         let good = proof(&admin);
+        let signer = |proof: &str, path: &str, at| {
+            db.admin_proof_signer(proof, path, at).map(|signer| Principal::from_name(&signer.name).unwrap())
+        };
         let minutes = |count: u64| Duration::from_secs(60 * count);
         for at in [now - minutes(4), now, now + minutes(4)] {
-            assert_eq!(db.verify_admin_proof(&good, PATH, at), Some(admin.principal()));
+            assert_eq!(signer(&good, PATH, at), Some(admin.principal()));
         }
-        assert_eq!(
-            [now - minutes(6), now + minutes(6)].map(|at| db.verify_admin_proof(&good, PATH, at)),
-            [None; 2]
-        );
-        assert_eq!(db.verify_admin_proof(&good, "/v1/revocations", now), None);
+        assert_eq!([now - minutes(6), now + minutes(6)].map(|at| signer(&good, PATH, at)), [None; 2]);
+        assert_eq!(signer(&good, "/v1/revocations", now), None);
 
         let foreign = proof(&other.certify(Principal::admin(), &[]).unwrap());
         let (at, signed) = good.split_once('.').unwrap();
@@ -137,7 +132,7 @@ mod tests {
             format!("-{good}"),
             String::new(),
         ] {
-            assert_eq!(db.verify_admin_proof(&bad, PATH, now), None, "{bad}");
+            assert_eq!(signer(&bad, PATH, now), None, "{bad}");
         }
     }
 }

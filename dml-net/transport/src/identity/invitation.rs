@@ -64,7 +64,7 @@ pub struct Application {
     pub listeners: Vec<SocketAddr>,
     /// The machine's public key. Without one, the invitation is only checked.
     pub key: Option<String>,
-    /// Comes with the key, except from release 0.4.0.
+    /// Comes with the key.
     pub applicant: Option<Applicant>,
 }
 
@@ -213,9 +213,9 @@ impl FromStr for Invitation {
     }
 }
 
-/// Returns `true` if another db node may admit the machine. One of an earlier release does not know the route.
+/// Returns `true` if another db node may admit the machine.
 fn concerns_one_node(problem: &Problem) -> bool {
-    problem.status == 503 || problem.is(ErrorCode::NoKey) || problem.is(ErrorCode::NotANode)
+    problem.status == 503 || problem.is(ErrorCode::NoKey)
 }
 
 /// Detects mistakes in copying. It does not authenticate anything.

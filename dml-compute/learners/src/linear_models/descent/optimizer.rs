@@ -269,12 +269,12 @@ fn newton_step(
         if objective.l1 > 0.0 {
             let mut solver =
                 CoordinateDescent::new(hessian, gradient.to_vec(), penalties[at].to_vec(), point.to_vec());
-            solver.try_converge(1000, interrupt)?;
+            solver.converge(1000, interrupt)?;
             let step: Vec<f64> = solver.point().iter().zip(point).map(|(to, from)| to - from).collect();
             return Ok(step.iter().all(|s| s.is_finite()).then_some(step));
         }
         let downhill = gradient.iter().map(|g| -g).collect();
-        Ok(hessian.try_solve_all(&[downhill], interrupt)?.and_then(|mut steps| steps.pop()))
+        Ok(hessian.solve_all(&[downhill], interrupt)?.and_then(|mut steps| steps.pop()))
     };
     if !coupled {
         let per_output =
