@@ -196,9 +196,9 @@ def test_each_warning_is_issued_once():
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         model = DMLRegressor("linear").fit(rows, Y)
-        assert [each.message.code for each in caught] == ["identifier-column", "target-leakage"]
+        assert [each.message.code for each in caught] == ["target-leakage", "identifier-column"]
         assert {"identifier-column", "target-leakage"} <= {note["code"] for note in model.notes_}
-    assert [each.message.code for each in caught] == ["identifier-column", "target-leakage"]
+    assert [each.message.code for each in caught] == ["target-leakage", "identifier-column"]
     assert {each.filename for each in caught} == {__file__}
 
 
