@@ -207,7 +207,7 @@ def list_tables(options: argparse.Namespace) -> list[str]:
     for table in TABLES:
         directory = materialize(table, options.cache)
         sizes = [f"{len(read(directory, 'train')):,}", f"{len(read(directory, 'later')):,}"]
-        flags = " ".join(validation_flags(table, None))
+        flags = " ".join(validation_flags(table))
         rows.append([table.name, table.kind, half_of(table), *sizes, flags and f"`{flags}`", table.credit])
     print_table("table; kind; half; training rows; later rows; options; credit", rows)
     return []
