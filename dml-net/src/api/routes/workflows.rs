@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    json::Json,
+    json::{Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
     routes::escape,
@@ -201,11 +201,17 @@ async fn webhook(
     Change(services, user, key): Change,
     request: Request,
 ) -> Result<Response, Problem> {
-    let body = match request.body().size_hint().exact() {
-        Some(0) => Value::Object(Default::default()),
-        _ => JsonObject::from_request(request, &()).await?.0,
-    };
+    let body = webhook_body(request).await?;
     services.workflows().webhook(&user, &name, &key, body).await.map(accepted)
+}
+
+/// Reads any JSON value, because some services send an array of events.
+async fn webhook_body(request: Request) -> Result<Value, Problem> {
+    if request.body().size_hint().exact() == Some(0) {
+        return Ok(Value::Object(Map::new()));
+    }
+    let JsonBody(body) = JsonBody::<Value>::from_request(request, &()).await?;
+    Ok(body)
 }
 
 async fn backfill(
@@ -264,4 +270,18 @@ async fn retry(
     Change(services, user, key): Change,
 ) -> JsonResult<RunView> {
     services.workflows().retry(&user, &id, &key).await.map(Json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_webhook_takes_any_json() {
+        for (text, expected) in [("", json!({})), (r#"[{"id": 1}]"#, json!([{"id": 1}])), ("7", json!(7))] {
+            let request = Request::builder().header(header::CONTENT_TYPE, "application/json");
+            let body = webhook_body(request.body(text.into()).unwrap()).await;
+            assert_eq!(body.ok(), Some(expected));
+        }
+    }
 }
