@@ -30,7 +30,6 @@ pub struct NodeBacklog {
     /// The workers that run steps. Only the ledger's leader knows them.
     pub step_workers: Vec<WorkerCapacity>,
     /// The slots that online requests occupy.
-    #[serde(default)]
     pub online_slots: f64,
 }
 

@@ -23,7 +23,6 @@ pub struct StandbyRequest {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct StandbyResponse {
     /// The leases that could not be renewed.
     pub lost: Vec<Lease>,

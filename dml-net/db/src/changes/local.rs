@@ -56,7 +56,6 @@ pub(super) enum Command {
 
 /// A db node's state after a command.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct NodeReport {
     pub(super) replicas: ReplicaReport,
     /// Set if `/replicatedz` has passed on the node.
