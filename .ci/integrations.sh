@@ -14,7 +14,7 @@ gate_external-tools() {
     (python_tools && run_tests --test sql -- --ignored)
     run_tests --test it workflow_commands::datasets_and_results -- --ignored
     (python_tools && run_tests --test programs model_kinds:: -- --ignored)
-    run_tests --test programs -- --ignored --skip chaos:: --skip faults:: --skip nodes::disks:: --skip ledger::upgrade:: \
+    run_tests --test programs -- --ignored --skip chaos:: --skip faults:: --skip nodes::disks:: \
         --skip deployments::query_rates --skip model_kinds::
 }
 
