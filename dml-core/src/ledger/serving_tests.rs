@@ -170,7 +170,7 @@ fn a_strict_deployment_takes_only_compared_versions() {
 }
 
 #[test]
-fn the_changes_of_strict_deployments_are_golden_and_need_level_3() {
+fn the_changes_of_strict_deployments_are_golden() {
     for golden in [
         r#"{"compared":{"deploy":{"deploy":{"model":"m","selector":"latest","canary":null,"min_workers":null}},"serving":{"name":"m","number":1},"number":2,"strict_inputs":true}}"#,
         r#"{"review":{"model":{"name":"m","number":2},"refusal":"swapped"}}"#,

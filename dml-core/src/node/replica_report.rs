@@ -17,7 +17,6 @@ use crate::{
 /// Each resource is counted by its owner, so the reports of all active nodes are needed. They cover every resource
 /// only if they agree on the `active` nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct ReplicaReport {
     /// The active nodes, including this one, in the order of their IDs.

@@ -117,7 +117,6 @@ pub struct Assignment {
     /// The number of earlier leases on this work unit that were lost. From
     /// [`MAX_LOST_LEASES`](crate::lease::MAX_LOST_LEASES) on, the unit is assumed to crash its workers, and
     /// is abandoned if the job [allows that](crate::job::Work::can_abandon_units).
-    #[serde(default)]
     pub lost: u32,
     /// The job's specification.
     pub spec: JobSpec,
