@@ -33,9 +33,6 @@ use crate::{error::WorkError, learner::Scores, metrics::decide, preprocess::prep
 /// The most classes whose probabilities are compared one by one. Beyond it, each row's highest probability is.
 const MAX_CLASSES: usize = 5;
 
-/// The share that an empty bin is taken to have, so that the index stays finite.
-const MIN_SHARE: f64 = 1e-4;
-
 /// The distributions of a model's features and predictions on its training data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Baseline {
@@ -183,16 +180,6 @@ impl Distribution {
     /// Returns a description of each bin.
     pub fn labels(&self) -> Vec<String> {
         self.bins.labels(self.r#type)
-    }
-
-    /// Returns the population stability index between the training rows and rows with these counts.
-    pub fn stability_index(&self, counts: &[u64]) -> f64 {
-        let terms = shares(&self.counts).into_iter().zip(shares(counts)).map(|(expected, actual)| {
-            let expected = expected.max(MIN_SHARE);
-            let actual = actual.max(MIN_SHARE);
-            (actual - expected) * libm::log(actual / expected)
-        });
-        terms.sum()
     }
 }
 

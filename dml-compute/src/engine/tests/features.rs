@@ -322,7 +322,7 @@ fn new_texts_are_not_drift() {
     let counts = baseline.count(&predictor, &later, &predictor.scores(&later).unwrap(), 150).unwrap();
     let (review, counts) =
         baseline.columns().zip(counts).find(|(column, _)| column.name() == "review").unwrap();
-    assert_eq!(review.stability_index(&counts), 0.0);
+    assert_eq!(crate::model::drift::shares(&counts), crate::model::drift::shares(review.counts()));
 }
 
 #[test]

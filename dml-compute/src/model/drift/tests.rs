@@ -39,14 +39,13 @@ fn alarms(baseline: &Baseline, values: &Values) -> bool {
 }
 
 #[test]
-fn the_index_is_zero_without_drift_and_matches_its_formula_with() {
+fn rows_without_drift_have_the_shares_of_the_training_rows() {
     let parity = |row: u64| (row % 2) as f64;
     let training = Distribution::of_feature("x", ColumnType::Integer, &numbers(0..1000, parity), false);
     assert_eq!(training.labels(), ["< 0", "≤ 0", "0 to 1", "> 1", "(fraction)", "(missing)"]);
-    assert_eq!(training.stability_index(&training.bins.count(&numbers(0..2, parity))), 0.0);
+    assert_eq!(shares(&training.bins.count(&numbers(0..2, parity))), shares(training.counts()));
     let shifted = training.bins.count(&numbers(0..4, |row| row.min(1) as f64));
-    let expected = -0.25 * libm::log(0.5) + 0.25 * libm::log(1.5);
-    assert!((training.stability_index(&shifted) - expected).abs() < 1e-12);
+    assert_eq!(shares(&shifted).into_iter().filter(|share| *share > 0.0).collect::<Vec<_>>(), [0.25, 0.75]);
 }
 
 #[test]
