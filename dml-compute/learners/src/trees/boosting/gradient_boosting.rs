@@ -93,7 +93,7 @@ impl BoostingContext<'_> {
         has_trees && self.objective.rows > 0 && group::can_shard(self.fit.params)
     }
 
-    /// Returns the iterations of an round. They are whole periods, so that no sample outlives the round.
+    /// Returns the iterations of a round. They are whole periods, so that no sample outlives the round.
     fn iterations_of(&self, round: u32) -> Range<u64> {
         let all = iterations(self.fit.params);
         let [first, end] = [round, round + 1].map(|round| {

@@ -422,6 +422,18 @@ fn rows_on_disk_give_the_trees_of_rows_in_memory() {
 }
 
 #[test]
+fn a_group_samples_a_sparse_table_like_one_machine() {
+    let table = block(3000, |row| {
+        let x: Vec<f64> = (0..64).map(|column| (noise(row, column) - 0.9).max(0.0)).collect();
+        let y = 10.0 * x[..9].iter().sum::<f64>() + noise(row, 99);
+        (x, y)
+    });
+    let job = Job::new(&table, 0, "n_estimators=6,max_leaves=6,gradient_sampling=0.3");
+    let workers = [job.worker(0, None), job.worker(1, None)];
+    assert!(job.state_of_group(&workers, &deal(2)) == job.state_of_one_machine());
+}
+
+#[test]
 fn degenerate_tables_give_the_same_model_on_disk() {
     let one = block(1, |_| (vec![3.0], 7.0));
     let constant = block(50, |row| (vec![1.0, f64::NAN], noise(row, 0)));
