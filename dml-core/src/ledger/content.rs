@@ -83,8 +83,8 @@ impl Stamp {
 
     /// Returns the record that holds `chunks` as content.
     ///
-    /// [`Body`](crate::Body) is exhaustive, so content has the form of a table with no rows, and a column name
-    /// that uploads refuse for such a table.
+    /// Content has the form of a table with no rows, and a column name that uploads refuse for such a table. Its ID is
+    /// the hash of that form.
     ///
     /// `nonce` must be random. It gives each version a record of its own, so that deleting one version's
     /// record never affects another. Equal chunks are still stored once per node.

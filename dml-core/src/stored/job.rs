@@ -15,7 +15,7 @@ use crate::{
 
 /// The computation that a job performs, as decoded by [`Work::kind`].
 ///
-/// [`Work`] is exhaustive, so it stores a stage as a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
+/// A job's ID hashes its [`Work`], in which a stage is a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "it is decoded for one match and never stored")]
