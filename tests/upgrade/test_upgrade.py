@@ -78,7 +78,7 @@ class Work:
         until("the ledger accepts writes", lambda: cluster.files.put("ready", b"yes"))
         self.add_note(cluster)
         model = cluster.train(cluster.upload(HOUSES), "price", "ridge", features=ROWS[0], name="first")
-        cluster.deployments.deploy("price", model.wait(TIMEOUT)).wait(TIMEOUT)
+        cluster.deployments.deploy("price", model.wait(TIMEOUT), min_workers=3).wait(TIMEOUT)
         self.predictions = predict(cluster)
 
         experiment = post(cluster, f"{MLFLOW}/experiments/create", {"name": "prices"})

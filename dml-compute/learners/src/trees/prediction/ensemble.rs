@@ -67,7 +67,7 @@ impl ValueLink {
     }
 }
 
-/// The serialized step from the sum of the trees to a prediction. [`Link`] is exhaustive, and has only the first five.
+/// The serialized step from the sum of the trees to a prediction. [`Link`] has only the first five.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum StoredLink {
     Identity,
