@@ -71,7 +71,7 @@ pub(super) async fn single_model(client: &Client, text: &str) -> Result<String, 
 async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
     context.progress(format!("evaluating {model}"));
     let (report, mut notes) = context.client().evaluate(model, dataset).await?;
-    // The other notes of the evaluation may be incomplete, because they come from a header.
+    // The check of the categories gives the notes on the values.
     notes.retain(|note| is_about_training_rows(note) || UNSCORED_ROWS.contains(&note.code.as_str()));
     context.add_notes(&notes);
     context.add_notes(&context.client().check_categories(model, dataset).await?);
