@@ -24,7 +24,7 @@ use dml_core::Digest;
 
 use crate::{
     BlobInfo, Disk, DiskSpace, LocalDisk, Store, StoreError, WriteBatch, blobs::BlobStore, gitignore,
-    records::RecordStore, sync_health::SyncHealth,
+    private, records::RecordStore, sync_health::SyncHealth,
 };
 
 /// The data directory format version that this crate writes, and the newest that it can read.
@@ -42,6 +42,24 @@ const RESERVE: &str = "reserve";
 /// Size of the reserve file, which is more than replaying the log into the table needs.
 const RESERVE_BYTES: u64 = 4 << 20;
 
+/// The entries of the store and of DML's programs. The directory itself, and any other entry, may be the user's.
+const OWN_ENTRIES: [&str; 14] = [
+    MARKER,
+    NEW_MARKER,
+    "blobs/",
+    "claim",
+    "endpoint/",
+    LOCK,
+    "logs/",
+    "machine/",
+    "machine.old/",
+    "quarantine/",
+    "records.log*",
+    "records.redb*",
+    RESERVE,
+    "tmp/",
+];
+
 /// A [`Store`] in a data directory. Acknowledged writes survive crashes and power loss.
 pub struct DiskStore {
     records: RecordStore,
@@ -52,7 +70,9 @@ pub struct DiskStore {
 }
 
 impl DiskStore {
-    /// Opens the data directory at `path`, and initializes it if it is missing or empty. Adds a `.gitignore` if it has none.
+    /// Opens the data directory at `path`, and initializes it if it is missing or empty.
+    ///
+    /// Its files are hidden from Git and, on Unix, from other users.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let path = path.as_ref();
         if path.exists() && !path.is_dir() {
@@ -60,8 +80,12 @@ impl DiskStore {
         }
         let disk = LocalDisk::open(path).map_err(|error| StoreError::io(path.to_owned(), error))?;
         let store = Self::open_on(disk)?;
+        // A copy or an earlier release may have left them readable.
+        for entry in OWN_ENTRIES {
+            private::restrict(&path.join(entry.trim_end_matches('*')));
+        }
         // The store must open on a full disk too. The next start tries again.
-        let _ = gitignore::ensure(path);
+        let _ = gitignore::add(path, &OWN_ENTRIES.map(|entry| format!("/{entry}")));
         Ok(store)
     }
 

@@ -1,42 +1,53 @@
-//! Keeps a data directory out of Git. It is often inside a project, and holds tables and credentials.
+//! Keeps data and keys out of Git. Their directory is often inside a project.
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, ErrorKind, Write},
     path::Path,
 };
 
-pub(crate) const FILE: &str = ".gitignore";
+/// The name of the file with the patterns.
+pub const FILE: &str = ".gitignore";
 
-/// The entries of the store and of DML's programs. With `*`, a project that grew in the same directory would be hidden.
-const PATTERNS: &str = "\
-# DML's data and credentials
-/.gitignore
-/FORMAT
-/FORMAT.new
-/blobs/
-/claim
-/endpoint/
-/lock
-/logs/
-/machine/
-/quarantine/
-/records.log*
-/records.redb*
-/reserve
-/tmp/
-";
+const HEADING: &str = "# DML's data and credentials";
 
-/// Writes the file unless the directory has one. The store must be open.
-pub(crate) fn ensure(directory: &Path) -> io::Result<()> {
+/// Appends the patterns that a directory's `.gitignore` lacks, and keeps the lines that it has.
+///
+/// Patterns must match only DML's files. With `*`, a project in the same directory would be hidden.
+pub fn add(directory: &Path, patterns: &[String]) -> io::Result<()> {
     let path = directory.join(FILE);
-    if path.symlink_metadata().is_ok() {
+    let existing = match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_file() => String::from_utf8_lossy(&fs::read(&path)?).into_owned(),
+        Ok(_) => return Err(io::Error::other("it is not a regular file, so Git does not read it")),
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        Err(error) => return Err(error),
+    };
+    let is_missing = |pattern: &&str| !existing.lines().any(|line| line == *pattern);
+    let mut lines: Vec<&str> = patterns.iter().map(String::as_str).filter(is_missing).collect();
+    if lines.is_empty() {
         return Ok(());
     }
-    // A partial file would never be repaired, because it could be the user's.
-    let temporary = directory.join("tmp").join(FILE);
-    let mut file = File::create(&temporary)?;
-    file.write_all(PATTERNS.as_bytes())?;
-    file.sync_data()?;
-    fs::rename(temporary, path)
+    // The file hides itself too, unless the user has written it, or will want one here.
+    if path.symlink_metadata().is_err() && !directory.join(".git").exists() {
+        lines.insert(0, "/.gitignore");
+    }
+    if is_missing(&HEADING) {
+        lines.insert(0, HEADING);
+    }
+    let separator = if existing.is_empty() || existing.ends_with('\n') { "" } else { "\n" };
+    let mut file = File::options().append(true).create(true).open(&path)?;
+    file.write_all(format!("{separator}{}\n", lines.join("\n")).as_bytes())
+}
+
+/// Returns the pattern that matches only the entry `name`.
+pub fn literal(name: &str) -> String {
+    let mut pattern = String::from("/");
+    for c in name.chars() {
+        match c {
+            '\\' | '*' | '?' | '[' | ' ' => pattern.extend(['\\', c]),
+            '\n' | '\r' => pattern.push('?'),
+            _ => pattern.push(c),
+        }
+    }
+    pattern
 }

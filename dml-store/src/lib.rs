@@ -29,9 +29,12 @@ pub mod conformance;
 mod disk;
 mod disk_store;
 mod error;
-mod gitignore;
+#[doc(hidden)]
+pub mod gitignore;
 mod local_disk;
 mod memory_store;
+#[doc(hidden)]
+pub mod private;
 mod record_table;
 mod records;
 pub mod sim;

@@ -2,14 +2,14 @@
 
 use std::{
     any::Any,
-    fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError},
+    fs::{self, File, Metadata, TryLockError},
     io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::SystemTime,
 };
 
-use crate::{DirEntry, Disk, DiskFile, DiskSpace};
+use crate::{DirEntry, Disk, DiskFile, DiskSpace, private};
 
 /// A [`Disk`] backed by a directory in the local file system.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ impl LocalDisk {
         let missing: Vec<&Path> =
             root.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
         if !missing.is_empty() {
-            private_dir_builder().create(&root)?;
+            private::create_dir_all(&root)?;
         }
         // A new directory is durable only once its parent is synced. Otherwise a power loss could drop the whole store.
         for dir in missing {
@@ -48,9 +48,8 @@ impl Disk for LocalDisk {
     }
 
     fn create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true);
-        Ok(Arc::new(LocalFile(Mutex::new(options.open(self.place(path))?))))
+        let file = private::file_options().create(true).truncate(true).open(self.place(path))?;
+        Ok(Arc::new(LocalFile(Mutex::new(file))))
     }
 
     fn entry(&self, path: &str) -> io::Result<Option<DirEntry>> {
@@ -94,7 +93,7 @@ impl Disk for LocalDisk {
     }
 
     fn create_dir(&self, path: &str) -> io::Result<()> {
-        private_dir_builder().create(self.place(path))
+        private::create_dir_all(&self.place(path))
     }
 
     fn sync_dir(&self, path: &str) -> io::Result<()> {
@@ -123,7 +122,7 @@ impl Disk for LocalDisk {
     }
 
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Any + Send + Sync>>> {
-        let file = File::options().write(true).create(true).truncate(false).open(self.place(path))?;
+        let file = private::file_options().create(true).truncate(false).open(self.place(path))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(file))),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -135,15 +134,6 @@ impl Disk for LocalDisk {
 fn dir_entry(name: String, metadata: &Metadata) -> io::Result<DirEntry> {
     let age = SystemTime::now().duration_since(metadata.modified()?).unwrap_or_default();
     Ok(DirEntry { name, is_dir: metadata.is_dir(), bytes: metadata.len(), age })
-}
-
-/// Returns a builder that creates directories recursively, with owner-only permissions on Unix.
-fn private_dir_builder() -> DirBuilder {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder
 }
 
 /// Syncs a directory. Does nothing on Windows, which cannot sync directories and journals their entries instead.

@@ -68,7 +68,11 @@ fn a_gitignore_is_neither_foreign_nor_overwritten() {
     let file = dir.path().join(".gitignore");
     fs::write(&file, "mine").unwrap();
     DiskStore::open(dir.path()).unwrap();
-    assert_eq!(fs::read_to_string(file).unwrap(), "mine");
+    let patterns = fs::read_to_string(&file).unwrap();
+    assert!(patterns.starts_with("mine\n") && patterns.contains("\n/blobs/\n"), "{patterns}");
+    assert!(!patterns.contains("/.gitignore"), "{patterns}");
+    DiskStore::open(dir.path()).unwrap();
+    assert_eq!(fs::read_to_string(file).unwrap(), patterns);
 }
 
 fn file_names(dir: &Path) -> Vec<String> {
@@ -97,6 +101,27 @@ fn a_new_directory_is_owner_only() {
     let path = dir.path().join("data");
     DiskStore::open(&path).unwrap();
     assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o700);
+}
+
+#[cfg(unix)]
+#[test]
+fn only_the_stores_own_entries_become_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let is_open = |name: &str| fs::metadata(path(name)).unwrap().permissions().mode() & 0o077 != 0;
+    let digest = Digest::of(b"");
+    DiskStore::open(dir.path()).unwrap().put_blob(digest, b"").unwrap();
+    assert!(!is_open(&format!("blobs/af/{digest}")));
+
+    fs::write(path("notes.txt"), "").unwrap();
+    for name in file_names(dir.path()).into_iter().chain([".".into()]) {
+        fs::set_permissions(path(&name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    DiskStore::open(dir.path()).unwrap();
+    let open: Vec<String> = file_names(dir.path()).into_iter().filter(|name| is_open(name)).collect();
+    assert_eq!(open, [".gitignore", "notes.txt"]);
+    assert!(is_open("."));
 }
 
 #[test]

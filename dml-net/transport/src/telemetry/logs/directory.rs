@@ -1,12 +1,13 @@
 //! A directory of log files, locked by one process.
 
 use std::{
-    fs::{self, DirBuilder, File, TryLockError},
+    fs::{self, File, TryLockError},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
 use dml_net_protocol::random::random;
+use dml_store::private;
 
 use super::journal::{LogId, Position, Segment};
 
@@ -29,10 +30,9 @@ impl LogDirectory {
     /// Fails with [`io::ErrorKind::WouldBlock`] if another process uses the directory.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
-        create_private(&path)?;
+        private::create_dir_all(&path)?;
         // Windows can neither lock nor truncate a file that is open for appending.
-        let mut lock =
-            File::options().read(true).write(true).create(true).truncate(false).open(path.join(LOCK))?;
+        let mut lock = private::file_options().create(true).truncate(false).open(path.join(LOCK))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, "another process uses it"),
             TryLockError::Error(error) => error,
@@ -41,6 +41,10 @@ impl LogDirectory {
         let saved = lock.read_exact(&mut saved).ok().and_then(|()| str::from_utf8(&saved).ok());
         let saved_id = saved.and_then(|digits| LogId::from_str_radix(digits, 16).ok());
         let segments = list_segments(&path)?;
+        private::restrict(&path.join(LOCK));
+        for segment in &segments {
+            private::restrict(&segment_path(&path, segment.start));
+        }
         let mut directory = Self { path, id: saved_id.unwrap_or_default(), segments, lock };
         if saved_id.is_none() {
             directory.assign_id();
@@ -66,14 +70,6 @@ impl LogDirectory {
             .and_then(|()| self.lock.rewind())
             .and_then(|()| writeln!(self.lock, "{:016x}", self.id));
     }
-}
-
-/// Creates a directory and its missing parents, accessible only to this user.
-pub(super) fn create_private(path: &Path) -> io::Result<()> {
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(path)
 }
 
 /// Returns the path of the file that begins at `start`. The names sort in the order of the log.

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use dml_store::private;
+
 use super::{
-    directory::{LogDirectory, create_private, segment_path},
+    directory::{LogDirectory, segment_path},
     journal::{Journal, JournalState, Position, Segment},
 };
 
@@ -86,8 +88,9 @@ impl Writer {
     fn write(&mut self, batch: &WriteBatch) -> io::Result<()> {
         if batch.starts_file {
             self.current = None;
-            create_private(&self.directory.path)?;
-            let file = File::create(segment_path(&self.directory.path, batch.start))?;
+            private::create_dir_all(&self.directory.path)?;
+            let path = segment_path(&self.directory.path, batch.start);
+            let file = private::file_options().create(true).truncate(true).open(path)?;
             let segment = Segment { start: batch.start, bytes: 0 };
             self.journal.update(|state| state.files.push_back(segment));
             self.current = Some((file, segment));
