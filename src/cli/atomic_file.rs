@@ -1,14 +1,13 @@
 //! Atomic output files. An existing file is replaced only once the new one is complete.
 
 use std::{
-    ffi::OsString,
     fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use crate::cli::error::CliError;
+use crate::cli::{error::CliError, partial_file};
 
 /// A file that is written under a temporary name and renamed by [`Self::finish`].
 pub(crate) struct AtomicFile {
@@ -38,17 +37,12 @@ impl AtomicFile {
         }
         // Resolve symlinks so that the rename replaces the target and not the link.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
-        let is_regular = fs::metadata(&path).map_or(true, |metadata| metadata.is_file());
-        let temp_path = is_regular.then(|| {
-            let mut name = OsString::from(&path);
-            name.push(".part");
-            while mentions(Path::new(&name)) > 0 {
-                name.push(".part");
-            }
-            PathBuf::from(name)
-        });
-        let file = File::create(temp_path.as_ref().unwrap_or(&path))
-            .map_err(|error| CliError::file(&path, &error))?;
+        let opened = if fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file()) {
+            File::create(&path).map(|file| (file, None))
+        } else {
+            partial_file::create(&path).map(|(file, temp_path)| (file, Some(temp_path)))
+        };
+        let (file, temp_path) = opened.map_err(|error| CliError::file(&path, &error))?;
         Ok(Self { file, path, temp_path })
     }
 
@@ -56,6 +50,8 @@ impl AtomicFile {
     /// the result gets another name, which the error states.
     pub(crate) fn finish(mut self) -> Result<(), CliError> {
         let Some(temp_path) = &self.temp_path else { return Ok(()) };
+        #[cfg(unix)]
+        copy_permissions(&self.path, &self.file);
         self.file.sync_all().map_err(|error| CliError::file(&self.path, &error))?;
         let moved = rename(temp_path, &self.path).map_err(|error| {
             let spare = spare_name(&self.path);
@@ -68,6 +64,17 @@ impl AtomicFile {
         self.temp_path = None;
         moved
     }
+}
+
+/// Gives `file` the owner, group and mode of the file that it replaces, as far as this user and the file system can.
+#[cfg(unix)]
+fn copy_permissions(original: &Path, file: &File) {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+    let Some(original) = fs::metadata(original).ok().filter(fs::Metadata::is_file) else { return };
+    // The rights of one group must not pass to another.
+    let mask = if fchown(file, None, Some(original.gid())).is_ok() { 0o777 } else { 0o707 };
+    let _ = file.set_permissions(fs::Permissions::from_mode(original.mode() & mask));
+    let _ = fchown(file, Some(original.uid()), None);
 }
 
 /// Returns `true` if Windows takes the path for a device, such as `NUL`. Fails if it does so for a name that looks like a
@@ -97,14 +104,15 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// Returns the first unused name of the form `predictions-2.csv`.
+/// Reserves the first unused name of the form `predictions-2.csv`.
 fn spare_name(path: &Path) -> PathBuf {
     let numbered = |number: u64| {
         let mut name = path.file_stem().unwrap_or_default().to_owned();
         name.push(format!("-{number}"));
         path.with_file_name(name).with_added_extension(path.extension().unwrap_or_default())
     };
-    (2..u64::MAX).map(numbered).find(|spare| spare.symlink_metadata().is_err()).unwrap_or_default()
+    let is_taken = |spare: &PathBuf| File::create_new(spare).is_err() && spare.symlink_metadata().is_ok();
+    (2..u64::MAX).map(numbered).find(|spare| !is_taken(spare)).unwrap_or_default()
 }
 
 /// Shows a path without the prefix that it has in canonical form on Windows.
@@ -206,6 +214,34 @@ mod tests {
         let left: Vec<_> =
             fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left.len(), 2, "{left:?}");
+    }
+
+    #[test]
+    fn overlapping_writers_do_not_mix() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out.csv");
+        let mut slow = AtomicFile::replace(&path).unwrap();
+        save(&path, b"the longer result").unwrap();
+        slow.write_all(b"slow").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"the longer result");
+        slow.finish().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"slow");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_replacement_is_never_more_readable_than_the_original() {
+        use std::os::unix::fs::{MetadataExt, PermissionsExt};
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out.csv");
+        fs::write(&path, "").unwrap();
+        for mode in [0o600, 0o640, 0o666] {
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+            let output = AtomicFile::replace(&path).unwrap();
+            assert_eq!(output.file.metadata().unwrap().mode() & 0o077, 0);
+            output.finish().unwrap();
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, mode);
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ const INVALID_INPUT: u8 = 4;
 /// Unreachable cluster or object store.
 const UNREACHABLE: u8 = 5;
 /// Ctrl-C. Shells report this code for a process killed by SIGINT.
-const INTERRUPTED: u8 = 130;
+pub(super) const INTERRUPTED: u8 = 130;
 
 const NO_ANSWER_HINT: &str = "start one with `dml up`, or omit --cluster to use the embedded cluster";
 

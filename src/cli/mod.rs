@@ -49,6 +49,7 @@ mod moved_name;
 mod offline;
 mod output;
 mod overview;
+mod partial_file;
 mod poll;
 mod predict;
 mod prediction_output;

@@ -19,6 +19,7 @@ use crate::cli::{
     error::CliError,
     input, leaderboard, local_prediction, model_file,
     output::TableFile,
+    partial_file,
     prediction_output::{deliver, delivered_format, predicted_rows, suggest_keep, target_name},
     quick_build, segments,
 };
@@ -51,6 +52,7 @@ pub(crate) async fn run(
         predictor.add_reasons()?;
     }
     refuse_inside(&options.table, options.output.file())?;
+    partial_file::remove_on_interrupt();
     let file = options.output.file().map(TableFile::create).transpose()?;
 
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.

@@ -17,7 +17,7 @@ use crate::cli::{
     console::{Console, size},
     error::CliError,
     model::file_name,
-    progress,
+    partial_file, progress,
 };
 
 /// Maximum number of trainings to suggest when the URL does not select one.
@@ -39,6 +39,7 @@ struct Card {
 
 /// Downloads a model, verifies it and saves it to a file.
 pub(crate) async fn pull(console: &Console, source: &str, output: Option<PathBuf>) -> Result<(), CliError> {
+    partial_file::remove_on_interrupt();
     let url = S3Url::parse(source)?;
     let bucket = Bucket::open(&url)?;
     let spinner = progress::spinner(console, format!("pulling {url}"));
