@@ -29,11 +29,14 @@ pub struct StepArgs {
 }
 
 impl StepArgs {
-    /// Returns a worker's options, or an error if the connections cannot be loaded.
+    /// Returns a worker's options, or an error if programs share a name or the connections cannot be loaded.
     pub fn options(&self) -> Result<WorkflowOptions, String> {
         let mut options = WorkflowOptions::default();
         options.slots = self.step_slots.map(usize::from);
         options.programs = AllowedPrograms::new(self.allow_exec.iter().filter(|program| !program.is_empty()));
+        if let Some(message) = options.programs.names().find_map(|name| options.programs.ambiguity(name)) {
+            return Err(message);
+        }
         if !self.exec_owners.is_empty() {
             options.programs = options.programs.only_for(&self.exec_owners);
         }

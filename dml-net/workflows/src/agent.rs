@@ -63,9 +63,6 @@ impl StepRunner {
         mut idle: WorkerResources,
         memory: MemoryBudget,
     ) -> Self {
-        for note in options.programs.names().filter_map(|name| options.programs.ambiguity(name)) {
-            tracing::warn!("{}", note.message);
-        }
         options.duckdb = DuckDb::find(&idle).map(Arc::new);
         idle.slots = options.slots.map_or(2 * idle.slots, |slots| u32::try_from(slots).unwrap_or(u32::MAX));
         Self { worker, link, options: Arc::new(options), idle, memory, abandoned: watch::Sender::new(false) }

@@ -116,7 +116,7 @@ fn is_python(program: &Path) -> bool {
     name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.') == "python"
 }
 
-/// Returns the path of the command's program, and warns if its name is ambiguous.
+/// Returns the path of the command's program.
 fn locate(arguments: &CommandArguments, context: &StepContext) -> Result<PathBuf, StepError> {
     let name = arguments.program().expect("the program was checked");
     let programs = &context.options().programs;
@@ -131,7 +131,6 @@ fn locate(arguments: &CommandArguments, context: &StepContext) -> Result<PathBuf
             "'{name}' is a container engine, which can only run an image: allow it as {engine}, and give image = \"NAME\""
         )));
     }
-    context.add_notes(programs.ambiguity(name).as_slice());
     Ok(program)
 }
 

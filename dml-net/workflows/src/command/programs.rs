@@ -6,8 +6,6 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use dml_core::Note;
-
 use crate::StepError;
 
 const MAX_NAME_BYTES: usize = 64;
@@ -18,7 +16,7 @@ const MAX_NAME_BYTES: usize = 64;
 /// user with the write scope, unless it is [limited to some owners](Self::only_for).
 #[derive(Debug, Clone, Default)]
 pub struct AllowedPrograms {
-    /// The programs that were given for each name, of which the last one runs.
+    /// The programs that were given for each name.
     paths: BTreeMap<String, Vec<PathBuf>>,
     owners: Option<BTreeSet<String>>,
 }
@@ -27,7 +25,7 @@ impl AllowedPrograms {
     /// Allows the given programs. Each is a path, or a name to look up in the worker's `PATH`. Definitions refer to a
     /// program by its file name, so `/opt/venv/bin/python3` provides `python3`, unless it is given as `NAME=PATH`.
     ///
-    /// Of several programs with one name, the last one runs, and each step that uses it warns.
+    /// If different programs have one name, none of them runs.
     pub fn new(programs: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mut paths: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for entry in programs {
@@ -59,17 +57,17 @@ impl AllowedPrograms {
         self.paths.get(name)?.last().map(PathBuf::as_path)
     }
 
-    /// Returns a warning if different programs were given this name.
-    pub(crate) fn ambiguity(&self, name: &str) -> Option<Note> {
-        let (chosen, others) = self.paths.get(name)?.split_last()?;
-        let hidden = others.iter().find(|other| identity(other) != identity(chosen))?;
-        let message = format!(
-            "this worker allows several programs as '{name}', and runs {}, not {}: name each with \
-             `--allow-exec NAME=PATH`, and select one with program = \"NAME\"",
-            chosen.display(),
-            hidden.display()
-        );
-        Some(Note::warning("ambiguous-program", message))
+    /// Returns an error message if different programs were given this name.
+    #[doc(hidden)]
+    pub fn ambiguity(&self, name: &str) -> Option<String> {
+        let (first, others) = self.paths.get(name)?.split_first()?;
+        let second = others.iter().find(|other| identity(other) != identity(first))?;
+        Some(format!(
+            "several allowed programs have the name '{name}', {} and {}: name each with `--allow-exec NAME=PATH`, and \
+             select one with program = \"NAME\"",
+            first.display(),
+            second.display()
+        ))
     }
 
     /// Returns the absolute path of a program that `owner` may run.
@@ -78,6 +76,9 @@ impl AllowedPrograms {
             return Err(StepError::new(format!(
                 "the workflows of '{owner}' may not run commands on this worker: its operator can add '{owner}' to --exec-owners"
             )));
+        }
+        if let Some(message) = self.ambiguity(name) {
+            return Err(StepError::new(message));
         }
         let Some(program) = self.path(name) else {
             return Err(StepError::new(format!(
@@ -181,6 +182,11 @@ mod tests {
         ] {
             assert_eq!(parse(entry), Some((name.into(), program.into())), "{entry}");
         }
+    }
+
+    #[test]
+    fn no_program_runs_under_an_ambiguous_name() {
+        assert!(AllowedPrograms::new(["sh=env", "sh"]).locate("sh", "hr").is_err());
     }
 
     #[test]
