@@ -11,6 +11,7 @@ use dml_net::transport::identity::{
     CertificateOptions, ClusterKey, Credentials, Identity, JoinToken, ParseJoinTokenError, Principal,
     machines::MachineList,
 };
+use dml_store::gitignore;
 use program::identity::{self, renewal::expiry};
 use serde_json::json;
 
@@ -24,6 +25,8 @@ pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
     let files = ["cluster.pem", "admin.pem", "ca.pem"].map(|name| out.join(name));
     if files.iter().all(|file| file.exists()) {
         let cluster = read_key(&files[0])?.cluster();
+        // The keys may be older than their `.gitignore`, and on a read-only volume.
+        let _ = files[..2].iter().try_for_each(|file| ignore_in_git(file));
         return console.show(&json!({ "cluster": cluster, "files": files }), || {
             format!("{} already contains cluster credentials; nothing was changed", out.display())
         });
@@ -39,8 +42,11 @@ pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
         return Err(CliError::failed(message).hint("choose another directory with --out"));
     }
     for (name, text) in &files {
-        write_new_file(&path(name), text, *name != "ca.pem")
-            .map_err(|error| CliError::file(&path(name), &error))?;
+        let is_secret = *name != "ca.pem";
+        if is_secret {
+            ignore_in_git(&path(name))?;
+        }
+        write_new_file(&path(name), text, is_secret).map_err(|error| CliError::file(&path(name), &error))?;
     }
     let quoted_path = |name: &str| quote(&path(name).to_string_lossy());
     let cluster = quoted_path("cluster.pem");
@@ -153,12 +159,14 @@ pub(crate) async fn join(
     write_new_file(out, "", true)
         .and_then(|()| fs::remove_file(out))
         .map_err(|error| CliError::file(out, &error))?;
+    ignore_in_git(out)?;
     let identity = token.redeem(at, options).await?;
     save_certificate(console, &identity, out)
 }
 
 fn save_certificate(console: &Console, identity: &Identity, out: &Path) -> Result<(), CliError> {
     ensure_absent(out)?;
+    ignore_in_git(out)?;
     write_new_file(out, &identity.to_pem(), true).map_err(|error| CliError::file(out, &error))?;
     let name = identity.principal().name();
     let expires = expiry(identity);
@@ -172,6 +180,15 @@ fn save_certificate(console: &Console, identity: &Identity, out: &Path) -> Resul
             }
         };
         format!("{file} is the certificate and key of {name}, valid until {expires}; use it with: {usage}")
+    })
+}
+
+/// Lists a key in the `.gitignore` of its directory.
+fn ignore_in_git(key: &Path) -> Result<(), CliError> {
+    let pattern = gitignore::literal(&key.file_name().unwrap_or_default().to_string_lossy());
+    gitignore::add(&key.with_file_name(""), &[pattern]).map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => CliError::file(key, &error),
+        _ => CliError::file(&key.with_file_name(gitignore::FILE), &error),
     })
 }
 
