@@ -115,9 +115,9 @@ fn the_model_is_the_same_while_assistants_join_stall_and_die() {
 #[test]
 fn members_of_a_shared_cluster_assist_over_tls() {
     let (mut first, expected) = alone(300);
-    let printed = first.serve("up --share");
+    first.serve("up --share");
     let mut second = Machine::local();
-    second.serve(line(&printed, "dml join"));
+    second.serve(&first.ok("invite"));
     second.wait_for_nodes(2, 2);
     assert_eq!(digest(first.ok(&format!("{TRAIN}300")).as_bytes()), expected);
     until(TIMEOUT, "a member has assisted", || {

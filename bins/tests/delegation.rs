@@ -173,14 +173,14 @@ fn an_upload_is_the_same_on_one_and_three_workers_while_they_stall_and_die() {
 async fn members_of_a_shared_cluster_take_chunks_over_tls() {
     let mut first = Machine::local();
     write_tables(&first);
-    let printed = first.serve("up --share");
+    let printed = first.serve("up --share --json");
     first.ok("train old.csv --target y --name m --model logistic");
     first.ok("dataset add new.csv");
     let browser = Browser::sign_in(&printed).await;
     let check = || browser.ok("GET", "v1/models/m/check?dataset=new", "");
     let expected = check().await;
     let mut second = Machine::local();
-    second.serve(line(&printed, "dml join"));
+    second.serve(&first.ok("invite"));
     second.wait_for_nodes(2, 2);
     let started = Instant::now();
     while line(&browser.ok("GET", "metrics", "").await, "dml_worker_delegated_chunks_total").ends_with(" 0") {

@@ -8,7 +8,7 @@ use crate::support::{
     checks::until,
     clean,
     cluster::{DML, Process},
-    machine::{LIMIT, Machine, line},
+    machine::{LIMIT, Machine},
 };
 
 const TRAIN: &str = "train penguins --target species --model logistic --name m";
@@ -49,10 +49,10 @@ fn machines_on_battery_take_no_work_unless_alone_or_told_to() {
     set_battery(supplies.path(), "Discharging");
     let [mut first, mut second] = [(); 2].map(|()| laptop(supplies.path()));
     first.ok("dataset add --example penguins");
-    let printed = first.serve("up --share");
+    first.serve("up --share");
     first.ok("train penguins --target island --model logistic");
 
-    second.serve(line(&printed, "dml join"));
+    second.serve(&first.ok("invite"));
     second.wait_for_log("takes no new work");
     wait_for_paused_workers(&second, 2);
     let log = fs::File::create(second.path("training")).unwrap();
@@ -85,8 +85,8 @@ fn machines_on_battery_take_no_work_unless_alone_or_told_to() {
 #[ignore = "needs util-linux's script, for a terminal"]
 fn a_second_start_shows_the_link_to_the_console_only_on_a_terminal() {
     let mut machine = Machine::local();
-    let printed = machine.serve("up --share");
-    let link = line(&printed, "http://localhost");
+    let printed: serde_json::Value = serde_json::from_str(&machine.serve("up --share --json")).unwrap();
+    let link = printed["local_console"].as_str().unwrap();
     let mut terminal = Command::new("script");
     clean(&mut terminal).args(["-qec", &format!("{DML} up"), "/dev/null"]).current_dir(machine.path(""));
     assert!(String::from_utf8_lossy(&terminal.output().unwrap().stdout).contains(link));

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use hyper::{Request, header};
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, line};
+use crate::support::machine::Machine;
 
 /// A browser that has opened a sign-in link.
 pub(crate) struct Browser {
@@ -18,8 +18,10 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
+    /// Opens the link that a machine has printed with `--json`.
     pub(crate) async fn sign_in(printed: &str) -> Self {
-        let (origin, path) = line(printed, "http://localhost:").rsplit_once('/').unwrap();
+        let printed: Value = serde_json::from_str(printed).unwrap();
+        let (origin, path) = printed["local_console"].as_str().unwrap().rsplit_once('/').unwrap();
         let mut browser = Self { origin: origin.into(), home: String::new(), cookie: String::new() };
         let response = browser.send(Request::get(format!("/{path}")), "").await;
         browser.home = response.headers()[header::LOCATION].to_str().unwrap().into();
@@ -56,13 +58,12 @@ impl Browser {
 #[tokio::test]
 async fn every_role_serves_pages_transfers_and_events_with_its_own_rights() {
     let [mut member, mut worker, mut client] = [(); 3].map(|()| Machine::local());
-    let on_member = member.serve("up --share --path-prefix /team");
-    assert!(!on_member.contains("ca.pem"), "{on_member}");
-    let on_worker = worker.serve(&member.ok("invite --worker"));
+    let on_member = member.serve("up --share --path-prefix /team --json");
+    let on_worker = worker.serve(&format!("{} --json", member.ok("invite --worker").trim()));
     worker.wait_for_nodes(1, 2);
     client.ok(&member.ok("invite --client"));
     client.refuses("up --listen 0.0.0.0:0", "only to its own machine");
-    let on_client = client.serve("up");
+    let on_client = client.serve("up --json");
     for (printed, scope) in [(on_member, "admin"), (on_worker, "write"), (on_client, "write")] {
         let browser = Browser::sign_in(&printed).await;
         let user: Value = serde_json::from_str(&browser.ok("GET", "v1/whoami", "").await).unwrap();
@@ -87,9 +88,9 @@ async fn every_role_serves_pages_transfers_and_events_with_its_own_rights() {
 #[tokio::test]
 async fn other_users_and_other_pages_are_refused() {
     let mut member = Machine::local();
-    let earlier = Browser::sign_in(&member.serve("up --share")).await;
+    let earlier = Browser::sign_in(&member.serve("up --share --json")).await;
     member.process = None;
-    let browser = Browser::sign_in(&member.serve("up")).await;
+    let browser = Browser::sign_in(&member.serve("up --json")).await;
     assert_ne!(browser.home, earlier.home);
     for request in [
         Request::get("/"),
@@ -112,8 +113,9 @@ async fn other_users_and_other_pages_are_refused() {
 #[tokio::test]
 async fn a_member_administers_with_one_token_while_the_other_is_down() {
     let [mut first, mut second] = [(); 2].map(|()| Machine::local());
-    let printed = first.serve("up --share");
-    second.serve(line(&printed, "dml join"));
+    let printed = first.serve("up --share --json");
+    let document: Value = serde_json::from_str(&printed).unwrap();
+    second.serve(&format!("join {}", document["invitation"].as_str().unwrap()));
     first.wait_for_nodes(2, 2);
     second.process.as_ref().unwrap().terminate();
     second.wait_for_exit();
@@ -137,7 +139,7 @@ async fn the_console_follows_the_saved_addresses() {
     member.serve("up --share");
     member.wait_for_nodes(1, 1);
     client.ok(&member.ok("invite --client"));
-    let browser = Browser::sign_in(&client.serve("up")).await;
+    let browser = Browser::sign_in(&client.serve("up --json")).await;
     browser.ok("GET", "datasets", "").await;
     member.process = None;
     assert_eq!(browser.send(browser.request("GET", "datasets"), "").await.status(), 503);

@@ -16,7 +16,7 @@ use crate::support::{
     checks::until,
     clean,
     cluster::{DB, DML, Process, WORKER},
-    machine::{LIMIT, Machine, line},
+    machine::{LIMIT, Machine},
     reserve_address,
 };
 
@@ -39,7 +39,8 @@ fn members_join_restart_elsewhere_and_leave_until_one_has_everything() {
     let (mut first, printed) = shared();
     let expected = first.ok("predict species@1 penguins");
     let [mut second, mut third] = [(); 2].map(|()| Machine::local());
-    assert!(second.serve(line(&printed, "dml join")).contains("Two members protect the data"));
+    assert!(!printed.contains("dmlinvite") && !printed.contains("token="), "a log has secrets: {printed}");
+    assert!(second.serve(&first.ok("invite")).contains("Two members protect the data"));
     second.wait_for_nodes(2, 2);
     assert!(!third.serve(&second.ok("invite")).contains("Two members"));
     third.wait_for_nodes(3, 3);

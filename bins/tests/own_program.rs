@@ -2,11 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::support::{
-    clean,
-    cluster::DML,
-    machine::{Machine, line},
-};
+use crate::support::{clean, cluster::DML, machine::Machine};
 
 fn example() -> Command {
     let mut command = Command::new(Path::new(DML).with_file_name("examples").join("own_program"));
@@ -19,9 +15,9 @@ fn example() -> Command {
 fn it_joins_a_shared_cluster_trains_there_and_predicts_from_the_file() {
     assert!(include_str!("../../examples/own_program.rs").lines().count() < 60);
     let mut stock = Machine::local();
-    let printed = stock.serve("up --share");
+    stock.serve("up --share");
     let mut own = Machine::new(example);
-    own.serve(line(&printed, "dml join"));
+    own.serve(&stock.ok("invite"));
     own.wait_for_nodes(2, 2);
 
     let squares: String = (0..100).map(|side| format!("{side}.5,{}\n", side * side)).collect();

@@ -67,6 +67,11 @@ impl Console {
         !self.json && self.show_progress && stdin().is_terminal() && stdout().is_terminal()
     }
 
+    /// Returns `true` if a server may print a secret that nobody has asked for. Text outside a terminal is probably a log.
+    pub(crate) fn shows_secrets(&self) -> bool {
+        self.json || stdout().is_terminal()
+    }
+
     /// Prompts for a line. Returns `None` if the session is not interactive, the line is empty, or the user
     /// presses Ctrl-C.
     pub(crate) async fn prompt(&self, question: &str) -> Option<String> {

@@ -7,7 +7,7 @@ use crate::support::{
     checks::until,
     clean,
     cluster::{DML, Process},
-    machine::{LIMIT, Machine, line},
+    machine::{LIMIT, Machine},
 };
 
 const TRAIN: &str =
@@ -43,7 +43,8 @@ fn a_shared_cluster_outlives_its_first_machine() {
     fs::copy(second.path("new.csv"), first.path("new.csv")).unwrap();
     let answer = first.ok("deployment query prices new.csv");
 
-    let join = line(&first.serve("up --share"), "dml join").to_string();
+    first.serve("up --share");
+    let join = first.ok("invite");
     for (from, to, cause) in [(1, 0, "firewall blocks port 7301"), (0, 1, "open TCP port")] {
         network.block_connections(from, to);
         let start = Instant::now();

@@ -89,9 +89,10 @@ impl<'a> Machine<'a> {
         let printed = || fs::read_to_string(self.path("out")).unwrap();
         until(LIMIT, line, || {
             assert!(process.0.try_wait().unwrap().is_none(), "{line} has ended");
-            // A greeting's last line follows an empty one, and is written separately.
+            // A greeting's last line follows an empty one, or closes a document, and is written separately.
             let text = printed();
-            if text.ends_with('\n') && !text.ends_with("\n\n") { Ok(()) } else { Err("no output".into()) }
+            let end = if text.starts_with('{') { "\n}\n" } else { "\n" };
+            if text.ends_with(end) && !text.ends_with("\n\n") { Ok(()) } else { Err("no output".into()) }
         });
         let text = printed();
         self.process = Some(process);

@@ -95,7 +95,12 @@ async fn install(console: &Console, connection: &ConnectOptions, args: &UpArgs) 
         (None, String::new())
     } else {
         let link = wait_for_link(data, &unit.name).await?;
-        (Some(link.clone()), format!("It is running now. This link opens its console:\n\n  {link}"))
+        let outcome = if console.shows_secrets() {
+            format!("It is running now. This link opens its console:\n\n  {link}")
+        } else {
+            "It is running now. To see the link to its console, run `dml up` in a terminal.".into()
+        };
+        (Some(link), outcome)
     };
     let document = json!({ "at_login": true, "unit": file, "console": link });
     let next = if args.share { "\n\nTo add a machine, run `dml invite`." } else { "" };

@@ -35,7 +35,7 @@ pub(super) async fn run(
         || {
             format!(
                 "serving the console of {url} as a client; press Ctrl-C to stop\n\n{}",
-                describe_link(&link)
+                describe_link(console, &link)
             )
         },
     )?;

@@ -41,6 +41,7 @@ impl Greeting {
         let mut document = json!({ "url": url, "data": data, "role": role, "local_console": link });
         let mut text = format!("serving {url} as a {} of the cluster; press Ctrl-C to stop", role.name());
         match self {
+            Self::Shared if !console.shows_secrets() => text += "\n\nTo add a machine, run `dml invite`.",
             Self::Shared => {
                 let cluster = saved_cluster::cluster_id(data)?;
                 let invitation =
@@ -66,10 +67,13 @@ impl Greeting {
             }
             Self::Restarted => {}
         }
-        console.show(&document, || format!("{text}\n\n{}", describe_link(link)))
+        console.show(&document, || format!("{text}\n\n{}", describe_link(console, link)))
     }
 }
 
-pub(super) fn describe_link(link: &str) -> String {
+pub(super) fn describe_link(console: &Console, link: &str) -> String {
+    if !console.shows_secrets() {
+        return "The link to the console is a secret. To see it, run `dml up` in a terminal.".into();
+    }
     format!("This link opens the console on this machine, with its rights. Keep it to yourself.\n\n  {link}")
 }
