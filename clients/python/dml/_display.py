@@ -6,10 +6,10 @@ import datetime
 import html
 import itertools
 import os
-import pathlib
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from . import _atomic_file
 from ._http import NoAnswer, Problem
 from ._notes import describe
 from ._types import DataFrame, Scalar
@@ -94,7 +94,7 @@ class Plot:
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Writes the plot to an SVG file."""
-        pathlib.Path(path).write_text(self.svg, encoding="utf-8")
+        _atomic_file.write(path, [self.svg.encode()])
 
     def _repr_svg_(self) -> str:
         return self.svg

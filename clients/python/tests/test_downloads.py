@@ -53,3 +53,16 @@ def test_partial_results_do_not_replace_a_file(tmp_path, header, error):
             dml.Prediction(dml.Cluster(f"127.0.0.1:{server.server_port}"), {"id": "a"}).download(path)
         server.shutdown()
     assert [file.read_text() for file in tmp_path.iterdir()] == ["earlier"]
+
+
+def test_a_private_file_is_replaced_in_private(tmp_path):
+    path = tmp_path / "out.csv"
+    path.touch(0o600)
+
+    def chunks():
+        dml._display.Plot("another writer's output").save(path)
+        assert [file.stat().st_mode & 0o777 for file in tmp_path.iterdir()] == [0o600, 0o600]
+        yield b"rows"
+
+    dml._atomic_file.write(path, chunks())
+    assert (path.read_text(), path.stat().st_mode & 0o777) == ("rows", 0o600)
