@@ -279,7 +279,7 @@ def _allows_python(options: Sequence[str]) -> bool:
     lists += re.findall(r"^--allow-exec=(.*)", "\n".join(map(str, options)), re.MULTILINE)
     for entry in ",".join(lists).split(","):
         named = re.match(r"([\w.+-]+)=", entry)
-        if (named[1] if named else os.path.basename(entry)) == "python3":
+        if (named[1] if named else os.path.basename(entry).removesuffix(".exe")) == "python3":
             return True
     return False
 

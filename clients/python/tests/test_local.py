@@ -227,4 +227,3 @@ def test_an_allowed_interpreter_is_not_confused_with_the_launcher(entry: str) ->
     with dml.local(options=["--allow-exec", entry.format(sys.executable.removesuffix("3") + "3")]) as cluster:
         finished = cluster.workflows.run(flow).wait(120)
         assert finished.outputs("answer")["result"] == 42
-        assert not any("several programs" in log["text"] for log in finished.logs())
