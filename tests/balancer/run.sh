@@ -54,6 +54,12 @@ start_nginx backup $backup
 [[ $(ask $main evaluate) == 409 ]] && grep -q not-fitted "$work/out" || fail "evaluated before it was fitted"
 all $main "undisturbed"
 
+step "nginx itself refuses a foreign name"
+for host in other.example localhost.other.example 127.0.0.1.other.example:80; do
+    [[ $(curl -sS -o "$work/out" -w '%{http_code}' -H "Host: $host" "127.0.0.1:$main/v1/datasets") == 403 ]] &&
+        grep -q '^this is not a name' "$work/out" || fail "$host: $(cat "$work/out")"
+done
+
 step "requests are shared out evenly"
 house=$(cat data/house_pricing/other/one_prediction_house_pricing_test.json)
 for _ in $(seq 60); do ask $main predict "$house" >/dev/null; done
