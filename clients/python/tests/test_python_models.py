@@ -3,6 +3,8 @@
 import concurrent.futures
 import json
 import os
+import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -33,6 +35,37 @@ def predict(frame):
     return x * 2.0 + len(os.environ.get("AWS_SECRET_ACCESS_KEY", ""))
 """
 
+# After a crash, a load waits for the file `open`, and the first two fail.
+SLOW_TO_RESTART = """
+import os, pathlib, time
+
+state = pathlib.Path({state!r})
+if (state / "crashed").exists():
+    while not (state / "open").exists():
+        time.sleep(0.02)
+    for failure in state.glob("failure*"):
+        failure.unlink()
+        raise OSError("not yet")
+
+def predict(frame):
+    if (frame["x"] == 0).any():
+        (state / "crashed").touch()
+        os._exit(1)
+    return frame["x"] * 2.0
+"""
+
+# The regular expression never releases the interpreter's lock.
+KILLS_ITS_WORKER = """
+import json, os, pathlib, re
+
+def predict(frame):
+    pathlib.Path({report!r}).write_text(json.dumps([os.getpid(), os.getcwd()]))
+    os.kill(os.getppid(), 9)
+    re.match("(a+)+$", "a" * 60 + "b")
+"""
+
+ALLOWING = ["--allow-exec", f"python3={sys.executable}"]
+
 
 def directory(parent, name, files):
     for path, content in files.items():
@@ -43,6 +76,13 @@ def directory(parent, name, files):
 
 def register(cluster, parent, name, files, **spec):
     return cluster.registry.register(name, directory(parent, name, files), spec={"columns": ["x"], **spec})
+
+
+def until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
 
 
 def wheel(parent, version):
@@ -85,6 +125,64 @@ def test_a_fault_has_its_cause_and_stops_nothing_else(allowing_python, tmp_path)
     assert "no such plan" in output["error"][1]
     unruly.delete()
     other.delete()
+
+
+def test_a_task_waits_for_a_model_to_restart(tmp_path):
+    files = {"model.py": SLOW_TO_RESTART.format(state=str(tmp_path))}
+    for name in ("failure-1", "failure-2"):
+        (tmp_path / name).touch()
+    with dml.local(options=[*ALLOWING, "--slots", "1", "--onnx-timeout", "3s"]) as cluster:
+        deployment = cluster.deployments.deploy("slow", register(cluster, tmp_path, "slow", files)).wait()
+        with pytest.raises(dml.Problem, match="process ended"):
+            deployment.predict([{"x": 0}])
+        # Measuring the model's cost starts the load, for which the task and these requests then wait.
+        task = deployment.submit(pd.DataFrame({"x": [1, 2, 3]}))
+        for _ in range(2):
+            with pytest.raises(dml.Problem, match="restarting"):
+                deployment.predict([{"x": 1}])
+        (tmp_path / "open").touch()
+        assert list(task.to_pandas()["prediction"]) == [2, 4, 6]
+
+
+@pytest.mark.parametrize("spec, before", [({}, [1.5]), ({"target": "y"}, [])])
+def test_a_new_process_may_begin_with_integers(allowing_python, tmp_path, spec, before):
+    code = "import os\npredict = lambda frame: [max(0, x) if x else os._exit(1) for x in frame['x']]"
+    version = register(allowing_python, tmp_path, "clipped", {"model.py": code}, **spec)
+    deployment = allowing_python.deployments.deploy(f"clipped-{len(spec)}", version).wait()
+    for x in before:
+        deployment.predict([{"x": x}])
+    with pytest.raises(dml.Problem, match="process ended"):
+        deployment.predict([{"x": 0}])
+    assert [deployment.predict([{"x": x}])[0]["prediction"] for x in (-1.5, 1.5)] == [0, 1.5]
+    deployment.delete()
+
+
+def test_rows_with_missing_integers_may_get_another_type(allowing_python, tmp_path):
+    files = {"model.py": "def predict(frame): return frame['x'].fillna(0.5)"}
+    version = register(allowing_python, tmp_path, "filled", files, types={"x": "long"})
+    deployment = allowing_python.deployments.deploy("filled", version).wait()
+    assert [row["prediction"] for row in deployment.predict([{"x": 3}, {"x": None}])] == [3, 0.5]
+    deployment.delete()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_a_killed_worker_leaves_no_process_or_files(tmp_path, monkeypatch):
+    abandoned = directory(tmp_path, "tmp/dml-model-earlier", {".dml-lock": "", "model/weights": "1"})
+    monkeypatch.setenv("TMPDIR", str(abandoned.parent))
+    report = tmp_path / "report"
+    files = {"model.py": KILLS_ITS_WORKER.format(report=str(report))}
+    with dml.local(options=ALLOWING) as cluster:
+        until(lambda: not abandoned.exists())
+        deployment = cluster.deployments.deploy("stuck", register(cluster, tmp_path, "stuck", files)).wait()
+        with pytest.raises(dml.NoAnswer):
+            deployment.predict([{"x": 1}])
+    host, copy = json.loads(report.read_text())
+    try:
+        # A zombie has no working directory.
+        until(lambda: not os.path.lexists(copy) and not pathlib.Path(f"/proc/{host}/cwd").exists())
+    except AssertionError:
+        os.kill(host, signal.SIGKILL)
+        raise
 
 
 @pytest.mark.parametrize(
@@ -148,13 +246,12 @@ def test_a_restored_model_has_its_weights_and_reference_and_runs_only_when_deplo
     code = f"open({str(ran)!r}, 'w')\nk = float(open('weights/k').read())\npredict = lambda f: f['x'] * k"
     source = directory(tmp_path, "model", {"model.py": code, "weights/k": "3"})
     rows = pd.DataFrame({"x": np.linspace(0, 1, 300)})
-    allowing = ["--allow-exec", f"python3={sys.executable}"]
-    with dml.local(options=allowing) as first:
+    with dml.local(options=ALLOWING) as first:
         first.registry.register("m", source, spec={"columns": ["x"]}, reference=first.upload(rows))
         # Predicting the reference has run the model.
         ran.unlink()
         command_line(first, tmp_path, "snapshot", "backup")
-    with dml.local(options=allowing) as second:
+    with dml.local(options=ALLOWING) as second:
         command_line(second, tmp_path, "restore", "backup")
         assert not ran.exists()
         deployment = second.deployments.deploy("m", "m@1").wait()

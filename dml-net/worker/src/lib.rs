@@ -47,6 +47,7 @@ use dml_net_protocol::{
 use dml_net_transport::{
     memory::MemoryBudget,
     oidc::IdentityProvider,
+    process::remove_abandoned_scratch,
     telemetry::{logs::LogBuffer, metrics::MetricsSource},
 };
 use dml_net_workflows::{Connector, StepRunner};
@@ -222,6 +223,7 @@ impl WorkerState {
     /// The future is boxed so that it is compiled here, and not again in every crate that awaits it.
     pub fn run(self: Arc<Self>, connect: Connector) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            tokio::task::spawn_blocking(remove_abandoned_scratch);
             let serving = serving::run(self.serving.clone(), self.stop.subscribe());
             let steps = self.steps.run(connect, self.draining.subscribe(), self.paused.subscribe());
             let streams = async {

@@ -2,9 +2,11 @@
 //!
 //! Neither gets the Ctrl-C of the worker's terminal, because the worker still answers requests while it shuts down.
 
+mod scratch;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
+mod watchdog;
 
 use std::{
     env,
@@ -14,7 +16,11 @@ use std::{
 
 use tokio::process::Command;
 
-pub use self::system::ProcessGroup;
+pub use self::{
+    scratch::{ScratchDirectory, remove_abandoned_scratch},
+    system::ProcessGroup,
+    watchdog::Watchdog,
+};
 
 /// The variables without which programs on Windows cannot find the system's libraries or open a socket.
 const WINDOWS_VARIABLES: [&str; 8] = [

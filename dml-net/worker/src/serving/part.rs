@@ -26,6 +26,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
     drift::TaskPosition,
+    hosts::pool::{is_failed_start, is_wait_timeout},
     meter::Meter,
     part_log::PartEntries,
     part_notes::PartNotes,
@@ -43,6 +44,9 @@ use super::{
 
 /// The number of queries in a row on which the model may crash or time out before the task fails.
 const MAX_CONSECUTIVE_FAULTS: usize = 3;
+
+/// The number of times in a row that the model may fail to restart before the task fails.
+const MAX_FAILED_STARTS: usize = 3;
 
 /// The most images in one call of a model.
 const MAX_IMAGES_PER_CALL: usize = 64;
@@ -313,6 +317,7 @@ impl Predictor<'_> {
         // The size of the next batch is limited after a failure, and doubles again with each success.
         let mut limit = usize::MAX;
         let mut faults = 0;
+        let mut failed_starts = 0;
         while next < count {
             // A call of another process has a fixed cost, which would take up most of the rest of a turn.
             if !model.is_blocking() || turn.as_ref().and_then(Turn::remaining).is_none() {
@@ -330,9 +335,19 @@ impl Predictor<'_> {
                     outcomes.push(Ok(predicted));
                     limit = limit.saturating_mul(2);
                     faults = 0;
+                    failed_starts = 0;
                     (size, 0)
                 }
                 Err(problem) if problem.status == 503 => return Err(problem),
+                // In these two cases the model has not seen the queries, so they are sent again in the next turn.
+                Err(problem) if is_wait_timeout(&problem) => (0, 0),
+                Err(problem) if is_failed_start(&problem) => {
+                    failed_starts += 1;
+                    if failed_starts == MAX_FAILED_STARTS {
+                        return Err(problem);
+                    }
+                    (0, 0)
+                }
                 Err(problem) if size > 1 => {
                     // Each attempt may take the whole time limit, so the faults of a model are not bisected.
                     limit = if problem.status >= 500 { 1 } else { size / 2 };

@@ -14,6 +14,7 @@ use dml_net_protocol::view::MaxFailed;
 use super::{
     part_notes::PartNotes,
     part_output::{column_or_nulls, first_error},
+    python::with_type,
     step::{RunningStep, StepError, blocking},
     task_input::TaskInput,
 };
@@ -111,7 +112,9 @@ fn with_schema(rows: &RecordBatch, schema: SchemaRef, kept: usize) -> Result<Rec
         return Err(StepError::fatal("the model's outputs have different sizes for different queries"));
     }
     let own = rows.project(&Vec::from_iter(kept..rows.num_columns())).map_err(StepError::fatal)?;
-    let own = schema.fields().iter().skip(kept).map(|field| column_or_nulls(&own, field));
+    // Each worker takes the types of a Python model from its own first call.
+    let own = schema.fields().iter().skip(kept).map(|field| with_type(&column_or_nulls(&own, field), field));
+    let own = own.collect::<Result<Vec<_>, _>>().map_err(StepError::Fatal)?;
     let columns = rows.columns().iter().take(kept).cloned().chain(own).collect();
     RecordBatch::try_new(schema, columns).map_err(StepError::fatal)
 }

@@ -14,7 +14,6 @@ mod process;
 mod programs;
 mod scratch;
 pub(crate) mod virtual_environments;
-pub(crate) mod watchdog;
 
 use std::collections::BTreeMap;
 

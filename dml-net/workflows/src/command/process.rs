@@ -5,7 +5,7 @@ use std::{ffi::OsStr, io, path::Path, pin::pin, process::Stdio, sync::Mutex, tim
 use dml_net_protocol::{format::abbreviate, problem::Problem};
 use dml_net_transport::{
     memory::{MemoryUse, Reservation, child::sacrifice_first},
-    process::ProcessGroup,
+    process::{ProcessGroup, Watchdog},
 };
 use futures_util::FutureExt;
 use tokio::{
@@ -13,7 +13,6 @@ use tokio::{
     process::Command,
 };
 
-use super::watchdog::Watchdog;
 use crate::{StepContext, StepError};
 
 /// The length at which a line of output is cut.

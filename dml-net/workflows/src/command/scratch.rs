@@ -11,9 +11,9 @@ use dml_net_protocol::{
     routes::FILE_PREFIX,
     view::{DatasetView, UploadOptions},
 };
+use dml_net_transport::process::ScratchDirectory;
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncWriteExt},
@@ -43,7 +43,7 @@ const READ_BYTES: usize = 256 << 10;
 ///
 /// The worker reads only files directly in it. A container could replace a subdirectory with a link to the host's files.
 pub(super) struct Scratch {
-    directory: TempDir,
+    directory: ScratchDirectory,
     format: OutputFormat,
     /// The types of the inputs' columns, by name.
     input_types: BTreeMap<String, ColumnType>,
@@ -54,10 +54,7 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Creates a directory that only the worker's account can read, for tables in `format`.
     pub(super) fn new(format: OutputFormat) -> Result<Self, StepError> {
-        let mut builder = tempfile::Builder::new();
-        #[cfg(unix)]
-        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        let directory = builder.prefix("dml-command-").tempdir().map_err(|error| {
+        let directory = ScratchDirectory::new("command").map_err(|error| {
             StepError::new(format!("cannot create a working directory: {error}; check the worker's TMPDIR"))
         })?;
         Ok(Self {

@@ -16,7 +16,7 @@ use std::{
 use dml_compute::import::code::LOCK_FILE;
 use dml_core::Digest;
 use dml_net_protocol::format::{abbreviate, span};
-use dml_net_transport::process::{ProcessGroup, isolate};
+use dml_net_transport::process::{ProcessGroup, Watchdog, isolate};
 use serde::Deserialize;
 use tokio::{process::Command, task::spawn_blocking, time::timeout};
 
@@ -62,7 +62,7 @@ impl From<io::Error> for EnvironmentError {
 /// Extracted code, and what it needs.
 #[doc(hidden)]
 pub struct CodeRequirements<'a> {
-    /// The directory, which may have a lock file.
+    /// The temporary directory, which may have a lock file.
     pub directory: &'a Path,
     /// The digest of its archive.
     pub digest: Digest,
@@ -105,7 +105,7 @@ impl AllowedPrograms {
             self.locate(name, owner).map_err(|error| EnvironmentError::Unsupported(error.to_string()))?;
         let mut probe = command(&path, code.directory);
         probe.args(["-I", "-c", PROBE]).args(code.extra);
-        let probed = run(probe).await.map_err(EnvironmentError::Unsupported)?;
+        let probed = run(probe, code.directory).await.map_err(EnvironmentError::Unsupported)?;
         let probed: Probed = serde_json::from_slice(&probed).map_err(io::Error::other)?;
         if let Some(wanted) = code.version.filter(|wanted| *wanted != probed.version) {
             return Err(EnvironmentError::Unsupported(format!(
@@ -143,12 +143,13 @@ fn command(program: &Path, directory: &Path) -> Command {
     command
 }
 
-/// Returns a command's output, or the end of its errors.
-async fn run(mut command: Command) -> Result<Vec<u8>, String> {
+/// Returns a command's output, or the end of its errors. If the worker dies, the command is killed and `directory` removed.
+async fn run(mut command: Command, directory: &Path) -> Result<Vec<u8>, String> {
     let program = Path::new(command.as_std().get_program()).display().to_string();
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let finished = async {
-        let (child, _group) = ProcessGroup::spawn(command, None)?;
+        let (child, group) = ProcessGroup::spawn(command, None)?;
+        let _watchdog = Watchdog::start(&group, directory, &[]);
         child.wait_with_output().await
     };
     let output = timeout(BUILD_TIMEOUT, finished).await;
@@ -253,12 +254,12 @@ async fn install(
     let _ = tokio::fs::remove_dir_all(directory).await;
     let mut create = uv();
     create.args(["venv", "--no-project", "--python"]).arg(&base.executable).arg(directory);
-    run(create).await.map_err(EnvironmentError::Unsupported)?;
+    run(create, code.directory).await.map_err(EnvironmentError::Unsupported)?;
     // The build script of a package would inherit the variables.
     let only_wheels = has_secrets.then_some("--no-build");
     let mut fill = uv();
     fill.args(["pip", "install", "-r", LOCK_FILE, "--python"]).arg(python).args(only_wheels).args(code.extra);
-    run(fill)
+    run(fill, code.directory)
         .await
         .map(drop)
         .map_err(|why| EnvironmentError::Failed(format!("cannot install {LOCK_FILE}: {why}")))

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::Path,
     process::Stdio,
     sync::{Arc, Mutex, Weak},
     time::Duration,
@@ -13,7 +14,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     memory::{Reservation, child::resident_bytes},
-    process::ProcessGroup,
+    process::{ProcessGroup, Watchdog},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
@@ -65,6 +66,7 @@ pub(crate) struct Host {
     memory: Option<u64>,
     /// It includes the processes that a model starts.
     group: Arc<ProcessGroup>,
+    _watchdog: Option<Watchdog>,
     last_output: Arc<Mutex<Vec<u8>>>,
     /// The tasks that measure the process and read its standard error, until it is dropped.
     tasks: JoinSet<()>,
@@ -87,7 +89,12 @@ impl Host {
         if let Some(limit) = memory.filter(|_| !cfg!(target_os = "linux")) {
             tasks.spawn(kill_above(Arc::downgrade(&group), limit));
         }
-        Ok(Self { group, child, stdin, stdout, memory, last_output, tasks })
+        Ok(Self { group, _watchdog: None, child, stdin, stdout, memory, last_output, tasks })
+    }
+
+    /// Has the host killed, and `directory` removed, if the worker dies.
+    pub(crate) fn end_with_worker(&mut self, directory: &Path) {
+        self._watchdog = Watchdog::start(&self.group, directory, &[]);
     }
 
     /// Keeps `reservation` at the size of the process from now on.

@@ -26,6 +26,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which the pool does not grow after a host failed to start.
 const GROWTH_BACKOFF: Duration = Duration::from_secs(10);
 
+/// The beginnings of the messages by which [`is_wait_timeout`] and [`is_failed_start`] know their errors.
+const WAIT_TIMEOUT: &str = "the model was busy with other requests, or restarting,";
+const FAILED_START: &str = "cannot restart the model:";
+
 /// Starts the hosts of one model.
 pub(crate) trait Launcher: Send + Sync {
     /// Returns the memory to reserve before a host starts. After that, the host is measured.
@@ -123,7 +127,7 @@ impl Pool {
         let limit = self.timeout;
         let permit = timeout(limit, self.permits.clone().acquire_owned()).await.map_err(|_| {
             model_timeout(format!(
-                "the model was busy with other requests for {} (--onnx-timeout): retry, or send fewer",
+                "{WAIT_TIMEOUT} for {} (--onnx-timeout): retry, or send fewer",
                 span(limit.as_secs())
             ))
         })?;
@@ -189,7 +193,7 @@ impl Pool {
     async fn start_host(&self) -> Result<Host, Problem> {
         let memory = self.budget.reserve_toward(MemoryUse::Model, self.launcher.host_bytes()).await?;
         let started = self.launcher.launch(self.threads_per_host).await;
-        let (mut host, _) = started.map_err(|error| model_crashed(error.to_string()))?;
+        let (mut host, _) = started.map_err(|error| model_crashed(format!("{FAILED_START} {error}")))?;
         host.charge(memory);
         Ok(host)
     }
@@ -202,6 +206,16 @@ impl Pool {
 /// Returns the error for queries that the model cannot answer, although they have the right names and types.
 pub(crate) fn inference_failed(detail: String) -> Problem {
     Problem::of(ErrorCode::InferenceFailed, detail)
+}
+
+/// Returns `true` if a request did not reach the model, because no host became free in time.
+pub(crate) fn is_wait_timeout(problem: &Problem) -> bool {
+    problem.is(ErrorCode::ModelTimeout) && problem.detail.starts_with(WAIT_TIMEOUT)
+}
+
+/// Returns `true` if a request did not reach the model, because the replacement of a host could not load it.
+pub(crate) fn is_failed_start(problem: &Problem) -> bool {
+    problem.is(ErrorCode::ModelCrashed) && problem.detail.starts_with(FAILED_START)
 }
 
 fn model_timeout(detail: String) -> Problem {

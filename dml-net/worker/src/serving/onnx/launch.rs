@@ -8,6 +8,7 @@ use std::{
 };
 
 use axum::body::Bytes;
+use dml_net_transport::process::ScratchDirectory;
 use futures_util::future::BoxFuture;
 use tokio::process::Command;
 
@@ -46,9 +47,9 @@ impl OnnxLauncher {
                 options.program.display()
             ))
         };
-        // ONNX Runtime resolves a model's references to external data in the working directory, so that is empty.
+        // ONNX Runtime resolves a model's references to external data in the working directory, so that has no data.
         // It is removed when loading ends.
-        let directory = tempfile::tempdir().map_err(|error| cannot_start(&error))?;
+        let directory = ScratchDirectory::new("onnx").map_err(|error| cannot_start(&error))?;
         let runtime = self.library.get().or(options.runtime.as_ref()).map(std::path::absolute).transpose();
         let runtime = runtime.map_err(|error| cannot_start(&error))?;
         let mut host = self.spawn(directory.path()).map_err(|error| cannot_start(&error))?;

@@ -101,7 +101,7 @@ impl Calls {
         self.decode(&self.pool.run_on_host(&RUN, &encode(rows)).await?, Some(rows.num_rows()))
     }
 
-    /// Decodes a host's predictions for this many rows, and checks that they have the form of all earlier ones.
+    /// Decodes a host's predictions for this many rows, and gives them the types of the first ones, from whichever host.
     fn decode(&self, files: &[Tensor], rows: Option<usize>) -> Result<RecordBatch, Problem> {
         let invalid =
             |why: &dyn std::fmt::Display| inference_failed(format!("the model's output is invalid: {why}"));
@@ -114,10 +114,7 @@ impl Calls {
         if rows.is_some_and(|rows| rows != predictions.num_rows()) {
             return Err(invalid(&"it has another number of rows"));
         }
-        if *self.output.get_or_init(|| output.clone()) != output {
-            return Err(invalid(&"its columns or their types differ from those of earlier calls"));
-        }
-        Ok(predictions)
+        self.output.get_or_init(|| output.clone()).conform(&output, &predictions).map_err(inference_failed)
     }
 }
 

@@ -6,15 +6,13 @@ image files, or nothing for the model's example. Its response has an Arrow strea
 
 from __future__ import annotations
 
+import contextlib
 import faulthandler
 import importlib
 import json
 import os
 import pathlib
-import signal
 import sys
-import threading
-import time
 import traceback
 from collections.abc import Callable
 from typing import Any, BinaryIO, TypeAlias
@@ -51,7 +49,6 @@ class Model:
         self.is_mlflow = os.path.exists("MLmodel")
         self.example: Any = None
         self.predict_proba: Callable[[Any], Any] | None = None
-        self.schema: pa.Schema | None = None
         self.predict: Callable[[Any], Any] = self.load_mlflow() if self.is_mlflow else self.load_script()
         if os.path.exists("dml.example.arrow"):
             self.example = self.frame(read_table(pathlib.Path("dml.example.arrow").read_bytes()))
@@ -106,7 +103,8 @@ class Model:
         labels = self.manifest.get("labels")
         # The model may change its argument.
         container, fields = split(self.predict(data.copy() if labels else data), self.is_mlflow)
-        if len(fields) == 1 and self.manifest.get("target") and not self.is_mlflow:
+        predicts_target = len(fields) == 1 and self.manifest.get("target") and not self.is_mlflow
+        if predicts_target:
             # A workflow may replace such a model, so its clients always get the same form.
             [values] = fields.values()
             container, fields = (
@@ -130,12 +128,10 @@ class Model:
             columns.update(zip(names, to_columns(matrix, is_required=len(fields) == 1), strict=True))
         if labels and list(columns) == ["prediction"]:
             form["label_type"] = self.add_classes(columns, labels, data)
-        table = pa.table(columns)
-        # A list of numbers may have only integers in one call, and fractions in the next.
-        self.schema = self.schema or table.schema
-        if table.schema != self.schema and table.schema.names == self.schema.names:
-            table = with_types(table, self.schema)
-        return table, form
+        if predicts_target and not labels:
+            # A regressor may return only integers in one call, and fractions in the next.
+            columns = {name: as_floats(column) for name, column in columns.items()}
+        return pa.table(columns), form
 
     def add_classes(self, columns: dict[str, pa.Array], labels: list[str], data: Value) -> str:
         """Spells the predictions as the declared labels, adds the probabilities, and returns their type."""
@@ -193,7 +189,7 @@ class Model:
         patterns = np.unique(missing, axis=0, return_inverse=True)[1].ravel()
         groups = [np.flatnonzero(patterns == pattern) for pattern in range(patterns.max() + 1)]
         outputs = [self.run(self.frame(queries.take(rows)), len(rows)) for rows in groups]
-        table = pa.concat_tables([table for table, _ in outputs])
+        table = concatenate([table for table, _ in outputs])
         return table.take(np.argsort(np.concatenate(groups))), outputs[0][1]
 
     def answer(self, files: list[bytes]) -> list[bytes]:
@@ -277,16 +273,27 @@ def to_columns(matrix: np.ndarray, is_required: bool) -> list[pa.Array]:
     return columns
 
 
-def with_types(table: pa.Table, schema: pa.Schema) -> pa.Table:
-    """Casts predictions to the types of the first ones, if that changes no value."""
-    for column, field in zip(table.columns, schema, strict=True):
-        is_number = all(each in (pa.int64(), pa.float64()) for each in (column.type, field.type))
-        if column.type != field.type and not is_number and column.null_count < len(column):
-            raise OutputError(f"the model returned {column.type} as {field.name!r}, but {field.type} before")
-    try:
-        return table.cast(schema)
-    except pa.ArrowInvalid:
-        raise OutputError("the model returned fractions, but integers before: always return floats") from None
+def as_floats(column: pa.Array) -> pa.Array:
+    """Casts integers to floats, if that changes no value."""
+    if column.type == pa.int64():
+        with contextlib.suppress(pa.ArrowInvalid):
+            return column.cast(pa.float64())
+    return column
+
+
+def concatenate(tables: list[pa.Table]) -> pa.Table:
+    """Joins the predictions of several calls, in some of which a column may be empty or have no fractions."""
+    if any(table.column_names != tables[0].column_names for table in tables):
+        raise OutputError("the model returned other columns for rows with missing values")
+    columns = {}
+    for name in tables[0].column_names:
+        parts = [table[name] for table in tables]
+        types = {part.type for part in parts if part.null_count < len(part)} or {parts[0].type}
+        if len(types) > 1 and types != {pa.int64(), pa.float64()}:
+            raise OutputError(f"the model returned {' and '.join(sorted(map(str, types)))} as {name!r}")
+        common = pa.float64() if len(types) > 1 else types.pop()
+        columns[name] = pa.chunked_array([chunk for part in parts for chunk in part.cast(common).chunks])
+    return pa.table(columns)
 
 
 def spell(label: Value) -> str:
@@ -337,13 +344,6 @@ def send(pipe: BinaryIO, message: Value, files: list[bytes]) -> None:
     pipe.flush()
 
 
-def end_with(parent: int) -> None:
-    """Ends this process and its children if the worker dies while the model hangs."""
-    while os.getppid() == parent:
-        time.sleep(1)
-    os.killpg(0, signal.SIGKILL)
-
-
 def main() -> None:
     seconds, memory = float(sys.argv[1]), int(sys.argv[2])
     # Whatever the model prints or reads must not touch the frames.
@@ -351,12 +351,10 @@ def main() -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)
     faulthandler.enable(all_threads=False)
-    if sys.platform != "win32":
+    if memory and sys.platform == "linux":
         import resource
 
-        threading.Thread(target=end_with, args=(os.getppid(),), daemon=True).start()
-        if memory and sys.platform == "linux":
-            resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
+        resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
     os.chdir("model")
     sys.path.insert(0, os.getcwd())
     model = None

@@ -5,9 +5,9 @@ use std::{fs, process::Stdio, time::Duration};
 use axum::body::Bytes;
 use dml_compute::import::{code, python::Manifest};
 use dml_core::Digest;
+use dml_net_transport::process::ScratchDirectory;
 use dml_net_workflows::{CodeRequirements, EnvironmentError, Interpreter};
 use futures_util::future::BoxFuture;
-use tempfile::TempDir;
 
 use super::{PythonOptions, host_bytes};
 use crate::serving::{
@@ -28,7 +28,7 @@ const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct PythonLauncher {
     /// Has the host's script, and the package's files in `model`.
-    directory: TempDir,
+    directory: ScratchDirectory,
     interpreter: Interpreter,
     package_bytes: u64,
     timeout: Duration,
@@ -46,7 +46,7 @@ impl PythonLauncher {
         let extract = move || {
             let no_space =
                 |error| LoadError::Unsupported(format!("cannot create a temporary directory: {error}"));
-            let directory = tempfile::Builder::new().prefix("dml-model-").tempdir().map_err(no_space)?;
+            let directory = ScratchDirectory::new("model").map_err(no_space)?;
             fs::write(directory.path().join("dml_host.py"), HOST).map_err(no_space)?;
             code::unpack(&package, &directory.path().join("model"))
                 .map_err(|error| LoadError::Invalid(error.to_string()))?;
@@ -87,6 +87,8 @@ impl PythonLauncher {
             LoadError::Unsupported(format!("cannot start {}: {error}", self.interpreter.path.display()))
         };
         let mut host = Host::spawn(command, self.memory).map_err(cannot_start)?;
+        // A model in a native call can hold the interpreter's lock, so the host cannot end itself.
+        host.end_with_worker(self.directory.path());
         let error =
             match host.exchange(&Request::Load { threads }, &[], self.timeout.max(MIN_LOAD_TIMEOUT)).await {
                 Ok((Response::Loaded(description), _)) => return Ok((host, description)),

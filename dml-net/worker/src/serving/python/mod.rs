@@ -29,6 +29,7 @@ use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use dml_net_workflows::AllowedPrograms;
 use futures_util::future::BoxFuture;
 
+pub(super) use self::output::with_type;
 pub use self::output::{Container, OutputField, PythonOutput};
 use self::{calls::Calls, launch::PythonLauncher};
 use super::{
@@ -226,8 +227,7 @@ pub(super) fn lazy_predictor(
         Problem::of(ErrorCode::ImportedModel, detail)
     })?;
     let started = Mutex::new(None::<Arc<PythonModel>>);
-    let start = move || -> Result<Arc<PythonModel>, Problem> {
-        let mut started = started.lock().expect("lock poisoned");
+    let start = move |started: &mut Option<Arc<PythonModel>>| -> Result<Arc<PythonModel>, Problem> {
         if let Some(model) = &*started {
             return Ok(model.clone());
         }
@@ -241,7 +241,9 @@ pub(super) fn lazy_predictor(
     };
     let described = model.clone();
     let score = move |rows: RecordBatch| -> Result<Scores, String> {
-        let model = start().map_err(|problem| problem.detail)?;
+        // Callers wait for the only host here, where a slow restart or a long queue is no error.
+        let mut started = started.lock().expect("lock poisoned");
+        let model = start(&mut started).map_err(|problem| problem.detail)?;
         let predicted = block_on(async move { model.predict(Queries::Rows(rows)).await })
             .map_err(|problem| problem.detail)?;
         let scores = described.scores_of(&predicted).map_err(|_| {

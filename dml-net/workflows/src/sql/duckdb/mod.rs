@@ -21,9 +21,8 @@ use dml_net_protocol::{
     format::{counted, size},
     view::DatasetView,
 };
-use dml_net_transport::memory::child::sacrifice_first;
+use dml_net_transport::{memory::child::sacrifice_first, process::ScratchDirectory};
 use serde_json::Value;
-use tempfile::TempDir;
 
 pub use self::text::duckdb_tables;
 use self::{limits::Limits, outline::Outline, process::Process};
@@ -91,11 +90,8 @@ pub(super) async fn run(
     Ok((summary, ResultRows::DuckDb(ResultFile { directory, is_final })))
 }
 
-fn scratch_directory() -> Result<TempDir, StepError> {
-    let mut builder = tempfile::Builder::new();
-    #[cfg(unix)]
-    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    builder.prefix("dml-duckdb-").tempdir().map_err(|error| {
+fn scratch_directory() -> Result<ScratchDirectory, StepError> {
+    ScratchDirectory::new("duckdb").map_err(|error| {
         StepError::new(format!("cannot create a directory for the query: {error}; check the worker's TMPDIR"))
     })
 }

@@ -3,7 +3,7 @@
 use std::{fs, io, path::Path, process::Stdio};
 
 use dml_net_protocol::format::abbreviate;
-use dml_net_transport::process::{ProcessGroup, isolate};
+use dml_net_transport::process::{ProcessGroup, Watchdog, isolate};
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{limits::Limits, quote::string};
-use crate::{StepError, command::watchdog::Watchdog};
+use crate::StepError;
 
 /// Ends each response. No line of JSON ends like this.
 const END: &str = "dml-end";

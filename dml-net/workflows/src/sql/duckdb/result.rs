@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dml_compute::table::{Limits, ParquetTable, cast};
 use dml_core::{ColumnType, Note};
 use dml_net_protocol::problem::Problem;
+use dml_net_transport::process::ScratchDirectory;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use serde::Deserialize;
-use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 
 use super::{
@@ -81,7 +81,7 @@ pub(super) async fn scan(
 
 /// The file with a query's result. It is removed on drop.
 pub(in crate::sql) struct ResultFile {
-    pub(super) directory: TempDir,
+    pub(super) directory: ScratchDirectory,
     /// True if it has the names and types of the dataset, and can be uploaded as it is.
     pub(in crate::sql) is_final: bool,
 }

@@ -4,9 +4,12 @@
 //! The driver connects without TLS to a private Unix socket. The relay inserts the protocol's `SSLRequest` packet and
 //! starts TLS. That shifts the sequence numbers by one until authentication ends. From then on, it only copies bytes.
 
-use std::{fs::Permissions, io, os::unix::fs::PermissionsExt};
+use std::io;
 
-use dml_net_transport::database_tls::{DatabaseTls, connect_tcp};
+use dml_net_transport::{
+    database_tls::{DatabaseTls, connect_tcp},
+    process::ScratchDirectory,
+};
 use futures_util::{TryFutureExt, future::try_join};
 use mysql_async::{Conn, Error, OptsBuilder};
 use tokio::{
@@ -31,7 +34,7 @@ pub(super) async fn connect(
     database: &Database,
     tls: &DatabaseTls,
 ) -> Result<Conn, Error> {
-    let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
+    let directory = ScratchDirectory::new("tls")?;
     let path = directory.path().join("s");
     let listener = UnixListener::bind(&path)
         .map_err(|error| io::Error::other(format!("cannot create a socket in TMPDIR: {error}")))?;

@@ -1,16 +1,17 @@
-//! Ends a command whose worker has died, so that it does not run beside the next attempt.
+//! Ends a process group whose worker has died, so that it does not compute on without a time limit.
 
 use std::{ffi::OsStr, path::Path, process::Stdio};
 
-use dml_net_transport::process::ProcessGroup;
 use tokio::process::{Child, ChildStdin, Command};
+
+use super::ProcessGroup;
 
 /// Waits for the end of its input, kills the process group `$1`, runs the arguments after `$2`, and removes `$2`.
 const SCRIPT: &str =
     r#"read -r _; kill -s KILL -- "-$1"; directory=$2; shift 2; "$@"; rm -rf -- "$directory""#;
 
 /// A shell that reads a pipe which only this process holds open. The kernel closes the pipe however this process ends.
-pub(crate) struct Watchdog {
+pub struct Watchdog {
     /// Fields are dropped in order, so the shell is killed before it can see the pipe close.
     _shell: Child,
     _pipe: Option<ChildStdin>,
@@ -19,7 +20,7 @@ pub(crate) struct Watchdog {
 impl Watchdog {
     /// Watches over a process group, which works in `directory`. `cleanup` is a further command to run, or empty.
     /// Returns `None` on a system without a shell, and on Windows, which ends the group itself.
-    pub(crate) fn start(group: &ProcessGroup, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
+    pub fn start(group: &ProcessGroup, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
         if cfg!(windows) {
             return None;
         }
@@ -33,8 +34,7 @@ impl Watchdog {
         #[cfg(unix)]
         shell.process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let started =
-            shell.spawn().inspect_err(|error| tracing::warn!(%error, "cannot start a command's watchdog"));
+        let started = shell.spawn().inspect_err(|error| tracing::warn!(%error, "cannot start a watchdog"));
         let mut shell = started.ok()?;
         Some(Self { _pipe: shell.stdin.take(), _shell: shell })
     }
