@@ -7,6 +7,8 @@ mod commands;
 mod comparison;
 mod deployments;
 mod explanations;
+#[cfg(unix)]
+mod files;
 mod forecast_release;
 mod forecasts;
 mod lineage;
