@@ -67,8 +67,8 @@ def test_every_form_on_imported_models(server, penguins, measurements, linear_re
 
 def test_integer_labels_and_probabilities(server, penguins):
     labels, probabilities = server.predict("year", penguins)
-    # As with a signature in MLflow, columns that are not features are ignored, and so are unknown parameters.
-    predicted = client(server, "year").invoke(penguins, params={"temperature": 0.5})
+    # As with a signature in MLflow, columns that are not features are ignored.
+    predicted = client(server, "year").invoke(penguins)
     assert predicted == {"predictions": [int(label) for label in labels]}
     predicted = client(server, "year").invoke(penguins, params={"predict_method": "predict_proba"})
     assert predicted["classes"] == [2007, 2008, 2009]
@@ -98,6 +98,8 @@ def test_images(server, images):
 def test_errors_reach_the_user(server, penguins):
     with pytest.raises(Exception, match="422.*island"):
         client(server, "species").invoke(penguins.drop(columns="island"))
+    with pytest.raises(Exception, match="422.*temperature"):
+        client(server, "species").invoke(penguins, params={"temperature": 0.5})
     with pytest.raises(Exception, match="422.*4 columns"):
         client(server, "linear").invoke(np.ones((2, 3)))
 

@@ -204,7 +204,7 @@ async fn an_upload_and_the_register_step_take_a_rule() {
 }
 
 #[tokio::test]
-async fn a_protocol_that_ignores_a_threshold_says_so() {
+async fn a_parameter_that_cannot_be_applied_is_refused() {
     let cluster = with_stump().await;
     let client = &cluster.client;
     let mut booster = stump(["no", "yes"], json!({"threshold": 0.2}));
@@ -212,13 +212,25 @@ async fn a_protocol_that_ignores_a_threshold_says_so() {
     assert_warns(&client.register("m", &booster).await.unwrap().notes, "imported-model", "predict_method");
     deploy(client, "d", "m@1").await;
     let inputs = json!([{"name": "x", "shape": [1], "datatype": "FP64", "data": [1]}]);
-    for (path, body) in [
-        ("/v1/deployments/d/invocations", json!({"instances": [[1]], "params": {"threshold": 0.9}})),
-        ("/v2/models/d/infer", json!({"inputs": inputs, "parameters": {"threshold": 0.9}})),
-    ] {
-        let response = send(&cluster, "POST", path, body).await.to_string();
-        assert!(response.contains("ignores the parameter 'threshold'"), "{response}");
+    let refuses = async |path: &str, body: Value, name: &str| {
+        let headers = [("content-type", "application/json")];
+        let response = call(&cluster.api, "POST", path, &headers, &body.to_string()).await;
+        assert!(response.status().is_client_error(), "{path} {body}: {response:?}");
+        assert!(String::from_utf8_lossy(response.body()).contains(name), "{path} {body}: {response:?}");
+    };
+    for name in ["threshold", "temperature"] {
+        for (path, mut body, field) in [
+            ("/v1/deployments/d/invocations", json!({"instances": [[1]]}), "params"),
+            ("/kserve/v1/models/d:predict", json!({"instances": [[1]]}), "parameters"),
+            ("/v2/models/d/infer", json!({"inputs": inputs}), "parameters"),
+        ] {
+            body[field] = json!({name: 0.9});
+            refuses(path, body, name).await;
+        }
     }
+    refuses("/v1/models/m@1/predict?cutoff=0.9", json!({"rows": [{"x": 1}]}), "cutoff").await;
+    let hints = json!({"priority": 1, "timeout": 1_000_000, "content_type": "pd"});
+    send(&cluster, "POST", "/v2/models/d/infer", json!({"inputs": inputs, "parameters": hints})).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The JSON documents of the Open Inference Protocol, version 2, with Triton's extensions.
 //!
-//! `D` is the representation of a tensor's `data`. Unknown fields and parameters are ignored, because clients send
-//! those of other servers.
+//! `D` is the representation of a tensor's `data`. Unknown fields are ignored, because clients send those of other
+//! servers. Unknown parameters are refused, because they may be meant to change the result.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
@@ -21,6 +21,7 @@ pub struct InferRequest<D> {
     /// An identifier that the response repeats.
     pub id: Option<String>,
     /// Options for the whole request.
+    #[serde(alias = "params")]
     pub parameters: Option<RequestParameters>,
     /// The input tensors.
     pub inputs: Vec<InputTensor<D>>,
@@ -30,6 +31,8 @@ pub struct InferRequest<D> {
 
 /// The options of an inference request.
 #[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct RequestParameters {
     /// Return binary tensors, except for outputs that set `binary_data`.
     #[serde(default)]
@@ -37,9 +40,21 @@ pub struct RequestParameters {
     /// Set if the request asks for a prediction interval, which is refused.
     #[schemars(skip)]
     pub interval: Option<IgnoredAny>,
-    /// Set if the request has a threshold, which gets a warning.
+    /// Set if the request has a threshold, which is refused.
     #[schemars(skip)]
     pub threshold: Option<IgnoredAny>,
+    /// A hint for Triton's queue. There is none here.
+    #[schemars(skip)]
+    pub priority: Option<IgnoredAny>,
+    /// A hint for Triton's queue. There is none here.
+    #[schemars(skip)]
+    pub timeout: Option<IgnoredAny>,
+    /// MLServer's name for the Python type that the client has encoded.
+    #[schemars(skip)]
+    pub content_type: Option<IgnoredAny>,
+    /// MLServer's copy of the HTTP headers.
+    #[schemars(skip)]
+    pub headers: Option<IgnoredAny>,
 }
 
 /// A tensor in a request.
@@ -59,10 +74,20 @@ pub struct InputTensor<D> {
 }
 
 /// The parameters of a tensor.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct TensorParameters {
     /// The number of bytes that the tensor takes after the JSON document.
     pub binary_data_size: Option<usize>,
+    /// MLServer's name for the Python type that the client has encoded.
+    #[serde(skip_serializing)]
+    #[schemars(skip)]
+    pub content_type: Option<IgnoredAny>,
+    /// MLServer's copy of the HTTP headers.
+    #[serde(skip_serializing)]
+    #[schemars(skip)]
+    pub headers: Option<IgnoredAny>,
 }
 
 /// An output that a request asks for.
@@ -76,6 +101,8 @@ pub struct RequestedOutput {
 
 /// The form of an output.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct OutputParameters {
     /// Return a binary tensor.
     pub binary_data: Option<bool>,
@@ -83,6 +110,9 @@ pub struct OutputParameters {
     pub classification: Option<usize>,
     /// Not supported. A request that sets it is rejected.
     pub shared_memory_region: Option<String>,
+    /// MLServer's name for the Python type that the client has encoded.
+    #[schemars(skip)]
+    pub content_type: Option<IgnoredAny>,
 }
 
 /// An inference response.

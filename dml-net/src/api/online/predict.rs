@@ -11,7 +11,7 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions},
     table::OutputFormat,
 };
-use dml_core::{ErrorCode, IntervalCoverage, Note};
+use dml_core::{ErrorCode, IntervalCoverage};
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{InferenceOptions, Target};
 use dml_net_worker::serving::{Predictions, Queries};
@@ -57,21 +57,26 @@ pub(crate) async fn with_deployment(
     let deployed = services.inference().deployment(&user, &name, None).await?;
     let target = &deployed.target;
     let respond = async {
-        let signature = target.signature();
-        if signature.takes_images {
+        if target.signature().takes_images {
             return predict_images(target, &query, request).await;
         }
-        query.deny_unknown(match signature.trained {
-            Some(_) => &["escape", "explain", "threshold", "positive", "interval", "max_failed"],
-            None if signature.described.is_some() => &["escape", "threshold", "positive", "max_failed"],
-            None => &["escape", "max_failed"],
-        })?;
         predict_table(target, &query, request).await
     };
     finish(&deployed, respond.await)
 }
 
+/// Refuses the parameters that do not apply to the model.
+pub(super) fn check_parameters(target: &Target, query: &TableQuery) -> Result<(), Problem> {
+    let signature = target.signature();
+    query.deny_unknown(match signature.trained {
+        Some(_) => &["escape", "explain", "threshold", "positive", "interval", "max_failed"],
+        None if signature.described.is_some() => &["escape", "threshold", "positive", "max_failed"],
+        None => &["escape", "max_failed"],
+    })
+}
+
 async fn predict_table(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
+    check_parameters(target, query)?;
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), input_format)?;
     let body = RowsBody::receive(input_format, query, request).await?;
@@ -157,11 +162,11 @@ pub(super) fn unsupported_interval() -> Problem {
     Problem::of(ErrorCode::NoIntervals, detail)
 }
 
-/// Returns the warning about a `threshold` parameter in the KServe and MLflow protocols.
-pub(super) fn ignored_threshold() -> Note {
-    let message = "this protocol ignores the parameter 'threshold', so the version's own rule decides: use POST \
-                   /v1/deployments/NAME/predict?threshold=0.2";
-    Note::warning("threshold-ignored", message)
+/// Returns the refusal of a `threshold` parameter in the KServe and MLflow protocols.
+pub(super) fn unsupported_threshold() -> Problem {
+    let detail = "this protocol has no parameter 'threshold': register the version with one, or use POST \
+                  /v1/deployments/NAME/predict?threshold=0.2";
+    Problem::of(ErrorCode::BadThreshold, detail)
 }
 
 async fn predict_images(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {

@@ -92,6 +92,10 @@ pub(super) async fn invoke_on(
             Predictions::Table(table) => {
                 response::from_table(&table, target.signature(), method, dialect, target.id_prefix(), &notes)
             }
+            Predictions::Tensors(_) if method == Some(PredictMethod::PredictProba) => {
+                let detail = "a request of tensors returns all outputs: omit predict_method, or send a table";
+                Err(Problem::of(ErrorCode::BadField, detail))
+            }
             Predictions::Tensors(tensors) => {
                 response::from_tensors(&tensors, dialect, target.id_prefix(), &notes)
             }
@@ -106,7 +110,7 @@ pub(super) async fn invoke_on(
         let decode = move |target: &Target| {
             let text = JsonText::new(&body)?;
             let mut notes = Vec::new();
-            let (input, requested) = request::parse(&text, &mut notes, |instances| match dialect {
+            let (input, requested) = request::parse(&text, |instances| match dialect {
                 Dialect::Mlflow => instances,
                 Dialect::KServe => kserve::concatenate_frames(instances, target.signature()),
             })?;

@@ -13,20 +13,21 @@ use crate::api::online::{
     frame::{Frame, bad_field},
     ids, images,
     json::{Datum, JsonText},
-    predict::{ignored_threshold, unsupported_interval},
+    predict::{unsupported_interval, unsupported_threshold},
     tables,
     tensors::{self, Strings, bad_tensor},
 };
 
 const FORMS: &str = "an object with exactly one of dataframe_split, dataframe_records, instances and inputs";
 
-/// A request body. Like MLflow, this ignores unknown fields and parameters.
+/// A request body. Like MLflow, this ignores unknown fields.
 #[derive(Deserialize)]
 struct Invocation<D> {
     dataframe_split: Option<SplitFrame<D>>,
     dataframe_records: Option<Vec<D>>,
     instances: Option<D>,
     inputs: Option<D>,
+    #[serde(alias = "parameters")]
     params: Option<Params>,
 }
 
@@ -38,6 +39,7 @@ struct SplitFrame<D> {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Params {
     predict_method: Option<String>,
     interval: Option<IgnoredAny>,
@@ -55,14 +57,15 @@ pub(crate) enum Input<'a> {
 /// Returns the queries, and the method if `params` has one. `reshape` is applied to `instances` or `inputs`.
 pub(crate) fn parse<'a>(
     text: &'a JsonText<'_>,
-    notes: &mut Vec<Note>,
     reshape: impl FnOnce(Datum<'a>) -> Datum<'a>,
 ) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
     let body: Invocation<Datum<'a>> = text.parse(FORMS)?;
     if body.params.as_ref().is_some_and(|params| params.interval.is_some()) {
         return Err(unsupported_interval());
     }
-    notes.extend(body.params.as_ref().and_then(|params| params.threshold).map(|_| ignored_threshold()));
+    if body.params.as_ref().is_some_and(|params| params.threshold.is_some()) {
+        return Err(unsupported_threshold());
+    }
     let method = body.params.and_then(|params| params.predict_method);
     let method = method.as_deref().map(PredictMethod::parse).transpose()?;
     let input = match (body.dataframe_split, body.dataframe_records, body.instances, body.inputs) {

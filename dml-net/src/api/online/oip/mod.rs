@@ -36,7 +36,7 @@ async fn infer_on(target: &Target, name: String, request: Request) -> Result<Res
         let signature = target.signature();
         let strings = if signature.takes_images { Strings::Base64 } else { Strings::Text };
         let mut notes = Vec::new();
-        let (inputs, mut form) = request::parse(&body, json_length, strings, &mut notes)?;
+        let (inputs, mut form) = request::parse(&body, json_length, strings)?;
         // Without an example, a Python model's outputs are unknown until it has run.
         if !signature.is_python() || signature.python_output.is_some() {
             form.check(&native::outputs(signature))?;

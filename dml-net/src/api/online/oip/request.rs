@@ -1,7 +1,7 @@
 //! Parsing an inference request: a JSON document, followed by the data of its binary tensors.
 
 use axum::{body::Bytes, http::HeaderMap};
-use dml_core::{ErrorCode, Note};
+use dml_core::ErrorCode;
 use dml_net_protocol::{
     inference::{InferRequest, InputTensor, JSON_LENGTH_HEADER},
     problem::Problem,
@@ -12,7 +12,7 @@ use super::response::ResponseForm;
 use crate::api::online::{
     frame::check_size,
     json::{Datum, JsonText, quote},
-    predict::{ignored_threshold, unsupported_interval},
+    predict::{unsupported_interval, unsupported_threshold},
     tensors::{self, Strings, bad_tensor, element_count},
 };
 
@@ -78,7 +78,6 @@ pub(crate) fn parse(
     body: &Bytes,
     json_length: Option<usize>,
     strings: Strings,
-    notes: &mut Vec<Note>,
 ) -> Result<(Vec<Input>, ResponseForm), Problem> {
     let json_length = json_length.unwrap_or(body.len());
     let Some(json) = body.get(..json_length) else {
@@ -92,8 +91,9 @@ pub(crate) fn parse(
     if request.parameters.as_ref().is_some_and(|parameters| parameters.interval.is_some()) {
         return Err(unsupported_interval());
     }
-    let threshold = request.parameters.as_ref().and_then(|parameters| parameters.threshold);
-    notes.extend(threshold.map(|_| ignored_threshold()));
+    if request.parameters.as_ref().is_some_and(|parameters| parameters.threshold.is_some()) {
+        return Err(unsupported_threshold());
+    }
     check_size(0, request.inputs.len())?;
     let mut binary = body.slice(json_length..);
     let inputs = request.inputs.into_iter().map(|input| tensor(input, &mut binary, strings));

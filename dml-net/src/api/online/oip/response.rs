@@ -70,8 +70,10 @@ impl ResponseForm {
                 name: tensor.name().into(),
                 shape: tensor.shape().to_vec(),
                 datatype: tensor.datatype(),
-                parameters: is_binary
-                    .then(|| TensorParameters { binary_data_size: Some(tensor.data().len()) }),
+                parameters: is_binary.then(|| TensorParameters {
+                    binary_data_size: Some(tensor.data().len()),
+                    ..Default::default()
+                }),
                 data: if *is_binary { None } else { Some(tensors::elements(tensor)?) },
             });
         }
