@@ -204,6 +204,7 @@ async fn build(
     let path = directory.join(if cfg!(windows) { "Scripts/python.exe" } else { "bin/python" });
     if let Ok(ready) = File::options().append(true).open(directory.join(READY)) {
         ready.set_modified(SystemTime::now())?;
+        make_private(&directory);
         return Ok(Interpreter { path, _in_use: Some(in_use.into()) });
     }
     tracing::info!(directory = %directory.display(), "building a Python environment");
@@ -255,6 +256,7 @@ async fn install(
     let mut create = uv();
     create.args(["venv", "--no-project", "--python"]).arg(&base.executable).arg(directory);
     run(create, code.directory).await.map_err(EnvironmentError::Unsupported)?;
+    make_private(directory);
     // The build script of a package would inherit the variables.
     let only_wheels = has_secrets.then_some("--no-build");
     let mut fill = uv();
@@ -263,6 +265,13 @@ async fn install(
         .await
         .map(drop)
         .map_err(|why| EnvironmentError::Failed(format!("cannot install {LOCK_FILE}: {why}")))
+}
+
+/// Keeps other users out of an environment, which may have private packages.
+#[cfg_attr(not(unix), expect(unused_variables))]
+fn make_private(directory: &Path) {
+    #[cfg(unix)]
+    let _ = fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700));
 }
 
 fn is_secret(name: &str, value: &str) -> bool {
