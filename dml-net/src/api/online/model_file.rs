@@ -12,7 +12,7 @@ use dml_net_transport::memory::{Reservation, parsed_json_bytes};
 use dml_net_worker::serving::loaded_bytes;
 
 use super::{
-    predict::{check_parameters, predict_rows},
+    predict::{PARAMETERS, predict_rows},
     rows::{RowsBody, request_format},
 };
 use crate::api::{call::Call, negotiation::negotiate_format, table_query::TableQuery};
@@ -32,7 +32,7 @@ pub(crate) async fn predict(
     let bytes = loaded_bytes(&form.model) + parsed_json_bytes(&form.rows);
     Reservation::of_request().grow_to(bytes).await?;
     let target = services.inference().model_file(&user, form.model).await?;
-    check_parameters(&target, &query)?;
+    query.deny_unknown(PARAMETERS)?;
     let rows = RowsBody::receive(input_format, &query, Request::new(Body::from(form.rows))).await?;
     predict_rows(&target, &query, rows, output_format).await
 }

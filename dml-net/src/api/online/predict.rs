@@ -32,6 +32,10 @@ use crate::api::{
 /// The shape of a JSON body for an image model, for error messages.
 const IMAGES_SHAPE: &str = r#"{"images": [BASE64, …]}"#;
 
+/// The parameters of a prediction, beside the options for reading the rows.
+pub(super) const PARAMETERS: &[&str] =
+    &["escape", "explain", "threshold", "positive", "interval", "max_failed"];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ImagesToPredict<D> {
@@ -45,6 +49,7 @@ pub(crate) async fn with_model(
     request: Request,
 ) -> Result<Response, Problem> {
     let target = services.inference().model(&user, &id).await?;
+    query.deny_unknown(PARAMETERS)?;
     Ok(label(&target, predict_table(&target, &query, request).await?))
 }
 
@@ -57,26 +62,21 @@ pub(crate) async fn with_deployment(
     let deployed = services.inference().deployment(&user, &name, None).await?;
     let target = &deployed.target;
     let respond = async {
-        if target.signature().takes_images {
+        let signature = target.signature();
+        if signature.takes_images {
             return predict_images(target, &query, request).await;
         }
+        query.deny_unknown(match signature.trained {
+            Some(_) => PARAMETERS,
+            None if signature.described.is_some() => &["escape", "threshold", "positive", "max_failed"],
+            None => &["escape", "max_failed"],
+        })?;
         predict_table(target, &query, request).await
     };
     finish(&deployed, respond.await)
 }
 
-/// Refuses the parameters that do not apply to the model.
-pub(super) fn check_parameters(target: &Target, query: &TableQuery) -> Result<(), Problem> {
-    let signature = target.signature();
-    query.deny_unknown(match signature.trained {
-        Some(_) => &["escape", "explain", "threshold", "positive", "interval", "max_failed"],
-        None if signature.described.is_some() => &["escape", "threshold", "positive", "max_failed"],
-        None => &["escape", "max_failed"],
-    })
-}
-
 async fn predict_table(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
-    check_parameters(target, query)?;
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), input_format)?;
     let body = RowsBody::receive(input_format, query, request).await?;
@@ -164,8 +164,8 @@ pub(super) fn unsupported_interval() -> Problem {
 
 /// Returns the refusal of a `threshold` parameter in the KServe and MLflow protocols.
 pub(super) fn unsupported_threshold() -> Problem {
-    let detail = "this protocol has no parameter 'threshold': register the version with one, or use POST \
-                  /v1/deployments/NAME/predict?threshold=0.2";
+    let detail =
+        "this protocol has no parameter 'threshold': use POST /v1/deployments/NAME/predict?threshold=0.2";
     Problem::of(ErrorCode::BadThreshold, detail)
 }
 
