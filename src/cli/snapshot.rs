@@ -35,7 +35,8 @@ pub(crate) async fn create(session: &Session<'_>, args: &SnapshotArgs) -> Result
 pub(crate) async fn verify(console: &Console, args: &SnapshotArgs) -> Result<(), CliError> {
     let report =
         run(console, open(&args.directory, args.at)?, async |snapshot| snapshot.verify().await).await?;
-    show_contents(console, &args.directory, &report, "; all files are intact")
+    let verdict = if report.omissions.is_empty() { "; all files are intact" } else { "; it is incomplete" };
+    show_contents(console, &args.directory, &report, verdict)
 }
 
 pub(crate) async fn list(console: &Console, place: &Path) -> Result<(), CliError> {

@@ -4,6 +4,7 @@ pub(crate) mod api;
 mod history;
 mod omissions;
 mod random_state;
+mod references;
 mod releases;
 
 use std::{

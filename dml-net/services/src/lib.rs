@@ -36,4 +36,6 @@ mod upload_permits;
 mod workflows;
 
 use self::context::Context;
-pub use self::{access::requester::Requester, context::Services, pagination::Listing};
+pub use self::{
+    access::requester::Requester, context::Services, pagination::Listing, tracking_log::saved::SavedTracking,
+};

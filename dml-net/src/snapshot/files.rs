@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use dml_core::{
     Digest, Record,
     ledger::{Key, Stamp},
@@ -86,12 +86,13 @@ pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
     records.into_iter().map(file).collect()
 }
 
-/// Restores a resource, or content for the ledger's item `key`, from its files.
+/// Restores a resource, or content for the ledger's item `key`, from its files. `rewritten` is a blob that has none.
 pub(super) async fn upload(
     store: &Store,
     client: &Client,
     resource: &SavedResource,
     key: Option<&Key>,
+    rewritten: Option<&Bytes>,
 ) -> Result<RestoredRecord, SnapshotError> {
     let mut retries = 0;
     loop {
@@ -99,7 +100,7 @@ pub(super) async fn upload(
         let body = Body::from_stream(stream::poll_fn(move |context| receiver.poll_recv(context)));
         let result = tokio::select! {
             biased;
-            Err(error) = send_frames(store, resource, sender) => return Err(error),
+            Err(error) = send_frames(store, resource, rewritten, sender) => return Err(error),
             result = client.import_records(key, body) => result,
         };
         match result.map_err(SnapshotError::from) {
@@ -115,16 +116,20 @@ pub(super) async fn upload(
 async fn send_frames(
     store: &Store,
     resource: &SavedResource,
+    rewritten: Option<&Bytes>,
     body: mpsc::Sender<UploadChunk>,
 ) -> Result<(), SnapshotError> {
     let mut files = blob_files(resource).into_iter();
-    let mut bytes = serde_json::to_vec(resource).expect("records have string keys").into();
+    let mut bytes: Bytes = serde_json::to_vec(resource).expect("records have string keys").into();
     loop {
         for piece in frame(bytes) {
             // The response says why the body was not read to its end.
             let Ok(()) = body.send(Ok(piece)).await else { return Ok(()) };
         }
         let Some(file) = files.next() else { return Ok(()) };
-        bytes = store.read_checked(&file.path, file.digest).await?;
+        bytes = match rewritten.filter(|blob| Digest::of(blob) == file.digest) {
+            Some(blob) => blob.clone(),
+            None => store.read_checked(&file.path, file.digest).await?,
+        };
     }
 }

@@ -17,6 +17,7 @@ mod files;
 mod format_1;
 mod history;
 mod index;
+mod references;
 mod report;
 mod restore;
 mod restore_ledger;
@@ -26,6 +27,7 @@ mod saved_by_0_3;
 mod select;
 mod store;
 mod streams;
+mod task_input;
 mod verify;
 
 use std::{num::NonZeroUsize, path::PathBuf, sync::Arc};
@@ -125,14 +127,15 @@ impl Snapshot {
         })
     }
 
-    /// Reads every file that a restore needs, and checks its digest.
+    /// Reads every file that a restore needs, and checks its digest and that nothing refers to a missing item.
     pub fn verify(&self) -> BoxFuture<'_, Result<Report, SnapshotError>> {
         Box::pin(async move {
             let Some((index, notes)) = self.selected().await? else {
                 return format_1::verify(&self.store).await;
             };
-            let counts = verify::run(&self.store, &index).await?;
-            Report { counts, omissions: index.omissions, notes, ..Report::default() }.into_result()
+            let mut report = verify::run(&self.store, &index, false).await?;
+            report.notes.extend(notes);
+            report.into_result()
         })
     }
 
@@ -146,10 +149,11 @@ impl Snapshot {
         Box::pin(async move {
             let report = match self.selected().await? {
                 Some((index, notes)) => {
-                    if !options.skip_damaged {
-                        verify::run(&self.store, &index).await?;
-                    }
-                    let mut report = restore::run(&self.store, client, index, options.paused).await?;
+                    let mut verified = verify::run(&self.store, &index, options.skip_damaged).await?;
+                    // A selection leaves out what its items can do without.
+                    verified.notes.retain(|_| self.only.is_empty());
+                    let mut report =
+                        restore::run(&self.store, client, index, verified, options.paused).await?;
                     report.notes.extend(notes);
                     report
                 }

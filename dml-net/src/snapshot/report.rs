@@ -176,8 +176,12 @@ pub struct Counts {
     pub tasks: u64,
     /// Applied workflows.
     pub workflows: u64,
-    /// Runs.
+    /// Runs of workflows.
     pub runs: u64,
+    /// Tracked runs.
+    pub tracked_runs: u64,
+    /// Artifacts of tracked runs, logged models and registered versions.
+    pub artifacts: u64,
 }
 
 impl Counts {
@@ -218,6 +222,8 @@ impl Display for Counts {
             (self.tasks, "task", ""),
             (self.workflows, "workflow", ""),
             (self.runs, "run", ""),
+            (self.tracked_runs, "tracked run", ""),
+            (self.artifacts, "artifact", ""),
             (self.tokens, "token", ""),
             (self.revocations, "revocation", ""),
         ];

@@ -13,7 +13,7 @@ use super::{
     index::{
         Index, IndexedResource, KINDS, LatestBearers, bearer, give_up_names, is_credential, label, substitute,
     },
-    report::{Report, SnapshotError, found, of_this_release},
+    report::{Counts, Report, SnapshotError, found, of_this_release},
     restore_ledger::LedgerRestore,
     store::{CONCURRENCY, Store},
 };
@@ -22,13 +22,14 @@ pub(super) async fn run(
     store: &Store,
     client: &Client,
     mut index: Index,
+    verified: Report,
     paused: bool,
 ) -> Result<Report, SnapshotError> {
     // Without items to restore, the cluster needs no majority.
     let existing = of_this_release(found(client.export_ledger(index.ledger.is_empty()).await)?)?;
     let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
-    let mut report = Report::default();
-    for omission in &index.omissions {
+    let mut report = Report { notes: verified.notes, ..Report::default() };
+    for omission in &verified.omissions {
         report.omit(&omission.kind, &omission.name, format_args!("it was not saved: {}", omission.reason));
     }
     if index.kept > 0 {
@@ -37,7 +38,11 @@ pub(super) async fn run(
             .notes
             .push(format!("the snapshot was not pruned, and includes {kept} that its cluster no longer had"));
     }
+    let Counts { tracked_runs, artifacts, .. } = verified.counts;
     if !existing.actor.is_admin {
+        if tracked_runs + artifacts > 0 {
+            report.omit("tracked runs", "and artifacts", "restoring them needs an administrator");
+        }
         return super::format_1::restore_for(&existing.actor.owner, store, client, index, paused, report)
             .await;
     }
@@ -63,6 +68,8 @@ pub(super) async fn run(
     ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
     ledger.restore(&[Namespace::Quota], &mut report).await?;
     index.segments.restore(store, client, &ledger.log_moves(&mut report).await?, &mut report).await?;
+    report.counts.tracked_runs = tracked_runs;
+    report.counts.artifacts = artifacts;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
 }
@@ -159,7 +166,7 @@ async fn restore_resources(
         let restore = async {
             let mut resource = read_records(store, entry.records).await?;
             resource.root.names.clone_from(&entry.names);
-            upload(store, client, &resource, None).await?;
+            upload(store, client, &resource, None, None).await?;
             Ok(resource)
         };
         (restore.await, entry)

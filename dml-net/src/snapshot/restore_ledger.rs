@@ -19,6 +19,7 @@ use super::{
     report::{Report, SnapshotError},
     store::Store,
     streams::{LogMoves, log_prefix},
+    task_input,
 };
 
 /// The time for the workers to load the models of all restored deployments.
@@ -174,11 +175,21 @@ impl<'a> LedgerRestore<'a> {
     }
 
     async fn import(&self, mut part: SavedItem) -> Result<(), SnapshotError> {
+        let input_id =
+            if let SavedState::Task(task) = &part.state { task.input.map(|input| input.id) } else { None };
         for content in part.state.contents_mut() {
             let records = self.index.contents.get(&content.id);
             let records = records.ok_or_else(|| SnapshotError::damaged("its content", "was not saved"))?;
-            let resource = read_records(self.store, *records).await?;
-            let restored = upload(self.store, self.client, &resource, Some(&part.key)).await?;
+            let mut resource = read_records(self.store, *records).await?;
+            let mut rewritten = None;
+            if input_id == Some(content.id) {
+                let input = task_input::read(self.store, *records).await?;
+                rewritten =
+                    task_input::relink(self.client, &self.index.ledger, input, &mut resource, content)
+                        .await?;
+            }
+            let restored =
+                upload(self.store, self.client, &resource, Some(&part.key), rewritten.as_ref()).await?;
             content.id = restored.id;
             content.stamp = restored.stamp.unwrap_or(content.stamp);
         }

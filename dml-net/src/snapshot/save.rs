@@ -1,13 +1,17 @@
 //! Saves a running cluster.
 //!
-//! The ledger is saved at one point in its log. The resources follow, each before those that it depends on, so whatever a
-//! saved item refers to existed by the time that its type was listed.
+//! A *pass* saves the ledger at one point in its log, then the resources, each before those that it depends on, and then the
+//! streams. The cluster changes meanwhile, so a saved item may refer to one that was created too late or deleted too soon.
+//! Further passes add what has changed, until the [references](super::references) are closed.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::Relaxed,
+};
 
 use dml_core::{
     Digest, RecordKind,
-    ledger::{Actor, Key},
+    ledger::{Actor, Key, SavedItem, SavedState},
 };
 use dml_net_client::Client;
 use dml_net_protocol::{
@@ -24,20 +28,30 @@ use super::{
     format_1,
     history::{self, Obstacle, Previous, is_foreign},
     index::{INDEX, Index, IndexedResource, KINDS, describe, label, needs_admin},
+    references::{self, Dangling, References},
     report::{Report, SnapshotError, found, of_this_release},
     retain::Retention,
     store::{CONCURRENCY, Store},
+    streams::log_prefix,
 };
 use crate::api::DB_NODE_EXPIRY;
 
 /// The number of times that the ledger is read, if content keeps disappearing before it is saved.
 const MAX_LEDGER_READS: u32 = 10;
 
+/// The number of passes after which a snapshot that is not whole is incomplete.
+const MAX_PASSES: u32 = 50;
+
 struct Saving<'a> {
     store: &'a Store,
     client: &'a Client,
     index: Index,
     report: Report,
+    references: References,
+    /// The digest of the records of each content that any pass has tried to save, unless that failed.
+    contents: BTreeMap<Digest, Option<Digest>>,
+    /// The latest state of each resource that was unfinished when it was saved.
+    unfinished: BTreeMap<Digest, SavedResource>,
     /// Set if the ledger was read without a majority.
     is_stale: bool,
 }
@@ -60,19 +74,22 @@ async fn save(
     marker: &Marker<'_>,
 ) -> Result<Report, SnapshotError> {
     let index = Index { created_ms: now().as_millis() as u64, ..Index::default() };
-    let mut saving = Saving { store, client, index, report: Report::default(), is_stale: false };
+    let mut saving = Saving {
+        store,
+        client,
+        index,
+        report: Report::default(),
+        references: References::default(),
+        contents: BTreeMap::new(),
+        unfinished: BTreeMap::new(),
+        is_stale: false,
+    };
     // A snapshot of a later version must be refused before anything is transferred.
     Previous::read(store).await?;
-    let actor = saving.save_ledger().await?;
-    for kind in KINDS.into_iter().rev() {
-        if actor.is_admin || !needs_admin(kind) {
-            saving.save_resources(kind).await?;
-        }
-    }
+    let actor = saving.save_whole().await?;
     let Saving { mut index, mut report, is_stale, .. } = saving;
     // The cluster may then have more than it has shown.
     let is_partial = is_stale || !report.silent_db_nodes.is_empty();
-    index.segments.save(store, client, &actor, &mut report).await?;
     index.omissions.clone_from(&report.omissions);
     report.notes.extend(general_notes(store, &actor, &report.silent_db_nodes));
 
@@ -179,7 +196,85 @@ pub(super) async fn save_records(
     Ok(Some((resource, digest)))
 }
 
+/// Returns the deployments that have a prediction log, by the prefixes of its streams.
+fn logs(items: &[SavedItem]) -> BTreeMap<String, Key> {
+    let mut logs = BTreeMap::new();
+    for SavedItem { key, state, .. } in items {
+        if let SavedState::Deployment(deployment) = state {
+            logs.extend(deployment.log.as_ref().map(|log| (log_prefix(key, log), key.clone())));
+        }
+    }
+    logs
+}
+
 impl Saving<'_> {
+    /// Makes passes until nothing refers to a missing item, or reports those that do. Returns the user.
+    async fn save_whole(&mut self) -> Result<Actor, SnapshotError> {
+        let Self { store, client, .. } = *self;
+        let mut actor = self.save_items().await?;
+        let mut missed = BTreeSet::<String>::new();
+        for pass in 1..=MAX_PASSES {
+            self.index.segments.save(store, client, &actor, &mut self.references, &mut self.report).await?;
+            if !self.report.omissions.is_empty() {
+                break;
+            }
+            let mut dangling = self.references.dangling(store, &self.index).await?;
+            dangling.extend(self.discarded_logs().await?);
+
+            // A reference that was read again after its target had been missed dangles in the cluster too.
+            let (lost, changed): (Vec<Dangling>, Vec<Dangling>) =
+                dangling.into_iter().partition(|reference| missed.contains(&reference.target));
+            if changed.is_empty() || pass == MAX_PASSES {
+                for reference in lost.iter().filter(|reference| reference.is_required) {
+                    reference.omit(&mut self.report, "is on no reachable db node");
+                }
+                for reference in &changed {
+                    reference.omit(&mut self.report, "changed faster than it could be saved");
+                }
+                self.report.notes.extend(references::notes(&lost));
+                break;
+            }
+            if changed.iter().any(|reference| !reference.is_in_stream) {
+                actor = self.save_items().await?;
+            }
+            missed = lost.into_iter().chain(changed).map(|reference| reference.target).collect();
+        }
+
+        let counts = &mut self.report.counts;
+        self.index.ledger.iter().for_each(|item| counts.add_item(&item.state));
+        self.unfinished.values().for_each(|resource| counts.add_resource(resource));
+        self.references.count_tracked(counts);
+        Ok(actor)
+    }
+
+    /// Saves the ledger anew, and the resources that are new or were unfinished. Returns the user.
+    async fn save_items(&mut self) -> Result<Actor, SnapshotError> {
+        let actor = self.save_ledger().await?;
+        let unfinished = std::mem::take(&mut self.unfinished);
+        self.index.resources.retain(|resource| !unfinished.contains_key(&resource.id));
+        for kind in KINDS.into_iter().rev() {
+            if actor.is_admin || !needs_admin(kind) {
+                self.save_resources(kind).await?;
+            }
+        }
+        Ok(actor)
+    }
+
+    /// Returns the saved deployments that have been removed since, because their logs went with them.
+    async fn discarded_logs(&mut self) -> Result<Vec<Dangling>, SnapshotError> {
+        let mut saved = logs(&self.index.ledger);
+        // Without a majority, no deployment can be removed.
+        if saved.is_empty() || self.is_stale {
+            return Ok(Vec::new());
+        }
+        let current = logs(&self.read_ledger().await?.items);
+        saved.retain(|prefix, _| !current.contains_key(prefix));
+        let discarded = saved.into_iter();
+        Ok(discarded
+            .map(|(prefix, key)| Dangling::optional(describe(&key), format!("the log {prefix}")))
+            .collect())
+    }
+
     /// Records that one item could not be saved. That must not keep the others out, unless the whole cluster is down.
     async fn omit(&mut self, kind: &str, name: String, error: SnapshotError) -> Result<(), SnapshotError> {
         if !error.is_outage() {
@@ -213,7 +308,7 @@ impl Saving<'_> {
     /// Saves the ledger with its content, and returns the user.
     async fn save_ledger(&mut self) -> Result<Actor, SnapshotError> {
         let Self { store, client, .. } = *self;
-        let mut saved = BTreeMap::new();
+        let mut saved = std::mem::take(&mut self.contents);
         let mut reads = 0;
         let export = loop {
             let export = self.read_ledger().await?;
@@ -246,11 +341,12 @@ impl Saving<'_> {
                 break export;
             }
         };
+        self.index.contents.clear();
         for item in &export.items {
-            self.report.counts.add_item(&item.state);
             let ids = item.state.contents().into_iter().map(|content| content.id);
             self.index.contents.extend(ids.filter_map(|id| Some((id, (*saved.get(&id)?)?))));
         }
+        self.contents = saved;
         self.index.ledger = export.items;
         Ok(export.actor)
     }
@@ -258,11 +354,13 @@ impl Saving<'_> {
     async fn save_resources(&mut self, kind: RecordKind) -> Result<(), SnapshotError> {
         let Self { store, client, .. } = *self;
         let lacked_resources = self.check_nodes().await?;
-        let listed = client.export_list(kind).await?;
+        let mut listed = client.export_list(kind).await?;
         if (self.check_nodes().await? || lacked_resources) && kind != RecordKind::Revocation {
             let reason = "some resources are only there; start those nodes, or remove them if they are lost";
             self.report.omit(kind.plural(), "on unreachable db nodes", reason);
         }
+        let saved = BTreeSet::from_iter(self.index.resources.iter().map(|resource| resource.id));
+        listed.retain(|listed| !saved.contains(&listed.id));
         let total = listed.len();
         let saves = stream::iter(listed)
             .map(|listed| async move { (save_records(store, client, listed.id, None).await, listed) });
@@ -271,13 +369,15 @@ impl Saving<'_> {
             store.progress(&format!("saving {}", kind.plural()), done + 1, total);
             match result {
                 Ok(Some((resource, records))) => {
-                    self.report.counts.add_resource(&resource);
-                    self.index.resources.push(IndexedResource {
-                        id: listed.id,
-                        kind,
-                        names: resource.root.names,
-                        records,
-                    });
+                    let id = listed.id;
+                    let names = resource.root.names.clone();
+                    self.index.resources.push(IndexedResource { id, kind, names, records });
+                    self.references.add_resource(id, &resource);
+                    if self.references.is_unfinished(id) {
+                        self.unfinished.insert(id, resource);
+                    } else {
+                        self.report.counts.add_resource(&resource);
+                    }
                 }
                 Ok(None) => {}
                 Err(error) => self.omit(kind.name(), label(listed.id, &listed.names), error).await?,

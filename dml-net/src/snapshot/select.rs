@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dml_compute::Model;
 use dml_core::{
-    Digest, Parent, RecordKind, Revocation,
+    Digest, RecordKind, Revocation,
     ledger::{Key, Namespace, SavedState},
 };
 use dml_net_protocol::backup::SavedResource;
@@ -13,6 +13,7 @@ use dml_net_sql::FeatureSetVersion;
 use super::{
     files::{blob_files, read_records},
     index::{Index, IndexedResource, bearer, describe, label},
+    references::unfinished_dataset,
     report::SnapshotError,
     restore_ledger::is_workflow_of,
     store::Store,
@@ -162,16 +163,6 @@ impl Selection {
         }
         Ok(())
     }
-}
-
-fn unfinished_dataset(id: Digest, saved: &SavedResource) -> Option<Digest> {
-    if let Some(prediction) = saved.root.job() {
-        return prediction.is_open().then(|| prediction.spec.work.dataset());
-    }
-    let parent = Parent::of(saved.root.body.as_ref()?)?;
-    let job =
-        |id: &Digest| saved.jobs.iter().filter_map(|record| record.job()).find(|job| job.spec.id() == *id);
-    parent.is_unfinished(id, job).then(|| parent.dataset())
 }
 
 /// Returns the file with a model's feature set, if it has one. `blobs` are the model, or a manifest and its parts.

@@ -10,13 +10,15 @@ use dml_core::{
 use dml_net_client::Client;
 use dml_net_protocol::backup::SavedResource;
 use dml_net_worker::serving::LogPart;
+use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{
     files::{read_records, upload},
+    references::References,
     report::{Report, SnapshotError},
     save::save_records,
-    store::Store,
+    store::{CONCURRENCY, Store},
 };
 
 /// The type of item, for messages.
@@ -42,15 +44,21 @@ impl SavedSegments {
         self.current.iter().chain(foreign).map(|(id, records)| (*id, *records))
     }
 
-    /// Saves the segments that `actor` may read.
+    pub(super) fn is_of_all_owners(&self) -> bool {
+        self.only_owner.is_none()
+    }
+
+    /// Adds the segments that `actor` may read, and their rows' references.
     pub(super) async fn save(
         &mut self,
         store: &Store,
         client: &Client,
         actor: &Actor,
+        references: &mut References,
         report: &mut Report,
     ) -> Result<(), SnapshotError> {
         self.only_owner = (!actor.is_admin).then(|| actor.owner.clone());
+        let mut referring = Vec::new();
         let mut first_listed_at: Option<Instant> = None;
         for listing in 1..=MAX_LISTINGS {
             // Later listings follow only the rows of the first. A busy stream merges its newest ones too soon to save them.
@@ -63,11 +71,16 @@ impl SavedSegments {
             ids.retain(|id| !self.current.contains_key(id));
             let mut failures = Vec::new();
             let mut is_outdated = false;
-            for (done, id) in ids.iter().enumerate() {
-                store.progress("saving streams", done + 1, ids.len());
-                match save_records(store, client, *id, None).await {
-                    Ok(Some((_, records))) => {
-                        self.current.insert(*id, records);
+            let total = ids.len();
+            let saves =
+                stream::iter(ids).map(|id| async move { (save_records(store, client, id, None).await, id) });
+            let mut saves = saves.buffer_unordered(CONCURRENCY).enumerate();
+            while let Some((done, (result, id))) = saves.next().await {
+                store.progress("saving streams", done + 1, total);
+                match result {
+                    Ok(Some((saved, records))) => {
+                        self.current.insert(id, records);
+                        referring.extend(References::referring_segment(&saved).map(|_| (id, saved)));
                     }
                     Ok(None) if listing < MAX_LISTINGS => is_outdated = true,
                     Ok(None) => report.omit(KIND, id.short(), "it was merged while it was being saved"),
@@ -85,6 +98,11 @@ impl SavedSegments {
                 }
             }
             break;
+        }
+        // Decoding comes last, because every delay lets more segments vanish.
+        for (id, saved) in referring {
+            let result = references.add_segment(store, &saved).await;
+            report.tolerate(KIND, id.short(), result)?;
         }
         Ok(())
     }
@@ -108,7 +126,7 @@ impl SavedSegments {
 
     /// Returns the segments of the streams whose names start with one of `prefixes`.
     pub(super) async fn select(&self, store: &Store, prefixes: &[String]) -> Result<Self, SnapshotError> {
-        let mut selected = Self::default();
+        let mut selected = Self { only_owner: self.only_owner.clone(), ..Self::default() };
         for (id, records) in self.iter().filter(|_| !prefixes.is_empty()) {
             let is_selected =
                 match read_records(store, records).await {
@@ -136,7 +154,7 @@ impl SavedSegments {
         for (done, (id, records)) in all.iter().enumerate() {
             store.progress("restoring streams", done + 1, all.len());
             let result = match read_records(store, *records).await.map(|segment| moves.apply(segment)) {
-                Ok(Some(segment)) => upload(store, client, &segment, None).await.map(drop),
+                Ok(Some(segment)) => upload(store, client, &segment, None, None).await.map(drop),
                 other => other.map(drop),
             };
             report.tolerate(KIND, id.short(), result)?;

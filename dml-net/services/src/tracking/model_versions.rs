@@ -22,10 +22,8 @@ use super::{
     session::{Session, new_id},
     state::{Entity, State},
 };
-use crate::{Requester, idempotency::IdempotencyKey};
+use crate::{Requester, idempotency::IdempotencyKey, tracking_log::FILES_TAG};
 
-/// The tag with the ID of the version's original files.
-pub(super) const FILES_TAG: &str = "mlflow.files";
 const SOURCE_TAG: &str = "mlflow.source";
 const RUN_TAG: &str = "mlflow.run_id";
 const RUN_LINK_TAG: &str = "mlflow.run_link";

@@ -15,10 +15,9 @@ use super::{
     change::{Change, Kind, Rows, Subject},
     log::{Log, STREAM},
     model_files::{bound_version, version_stamp},
-    model_versions::FILES_TAG,
     state::{DEFAULT_EXPERIMENT, Entity, State},
 };
-use crate::{Context, ledger::UserLedger};
+use crate::{Context, ledger::UserLedger, tracking_log::FILES_TAG};
 
 /// The age from which something without a reference is garbage. Until then, the reference may be on its way, or on a db
 /// node that is out of reach.

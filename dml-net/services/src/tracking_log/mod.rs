@@ -2,4 +2,8 @@
 
 pub(crate) mod change;
 pub(crate) mod log;
+pub(crate) mod saved;
 pub(crate) mod state;
+
+/// The tag of a registered version with the ID of its original files.
+pub(crate) const FILES_TAG: &str = "mlflow.files";

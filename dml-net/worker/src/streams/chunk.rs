@@ -141,11 +141,7 @@ fn to_parquet(rows: &RecordBatch) -> parquet::errors::Result<Vec<u8>> {
 }
 
 /// Decodes a chunk of `count` rows as a table with these columns. Those that it lacks have missing values.
-pub(super) fn decode(
-    bytes: Bytes,
-    count: usize,
-    columns: &[(String, ColumnType)],
-) -> Result<RecordBatch, Problem> {
+pub fn decode(bytes: Bytes, count: usize, columns: &[(String, ColumnType)]) -> Result<RecordBatch, Problem> {
     let builder = ParquetRecordBatchReaderBuilder::try_new(bytes).map_err(malformed)?;
     let wanted =
         columns.iter().filter_map(|(name, _)| builder.schema().fields().find(name)).map(|(at, _)| at);

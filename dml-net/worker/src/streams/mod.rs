@@ -35,7 +35,7 @@ use tokio::{
 };
 
 pub use self::{
-    chunk::{DROPPED_COLUMN, TIME_COLUMN, positions},
+    chunk::{DROPPED_COLUMN, TIME_COLUMN, decode as decode_chunk, positions},
     compaction::RowFilter,
     follow::RowSink,
     reader::{Selection, StreamReader},
