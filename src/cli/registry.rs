@@ -1,20 +1,22 @@
 //! `dml registry`: registered models with their versions, aliases and annotations.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use comfy_table::Cell;
 use dml_compute::import::Spec;
 use dml_core::ledger::{Reference, Selector};
 use dml_net::{
-    protocol::tensor::TensorSpec,
-    view::{AliasView, ModelVersionView, NameQuery, NewModelVersion},
+    protocol::{ledger::NAME_TTL, tensor::TensorSpec},
+    view::{AliasView, ModelVersionView, NameQuery, NamedVersion, NewModelVersion},
 };
 use serde_json::json;
+use tokio::time::{Instant, sleep_until};
 
 use crate::cli::{
     args::VersionCommand,
     connect::{Session, quote},
     console::{Console, ago, name_or_id, right_aligned},
+    deploy,
     error::CliError,
     file::show_sharing,
     leaderboard, listing,
@@ -58,7 +60,7 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
                 ]
             })
         }
-        VersionCommand::Alias { alias: reference, version, expect, remove } => {
+        VersionCommand::Alias { alias: reference, version, expect, remove, detach } => {
             let (name, alias) = split_alias(&reference)?;
             match version {
                 Some(version) => {
@@ -68,6 +70,9 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
                     };
                     let moved = client.set_alias(name, &alias, number, expect).await?;
                     console.notes(&moved.notes);
+                    if !detach {
+                        wait_for_deployments(session, &moved).await?;
+                    }
                     console.show(&moved, || format!("{reference} now points to {moved}"))
                 }
                 None if remove => {
@@ -81,10 +86,18 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
                 }
             }
         }
-        VersionCommand::Rollback { alias: reference } => {
+        VersionCommand::Rollback { alias: reference, detach } => {
             let (name, alias) = split_alias(&reference)?;
             let moved = client.roll_back_alias(name, &alias).await?;
             console.notes(&moved.notes);
+            if !detach {
+                let expiry = Instant::now() + NAME_TTL;
+                wait_for_deployments(session, &moved).await?;
+                // Other workers may have cached the alias.
+                if !session.connection.is_embedded() {
+                    sleep_until(expiry).await;
+                }
+            }
             console.show(&moved, || format!("{reference} points to {moved} again"))
         }
         VersionCommand::Annotate { name: reference, edit } => {
@@ -103,6 +116,17 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
             show_sharing(console, &share)
         }
     }
+}
+
+/// Waits until the deployments that follow an alias serve the version that it has moved to.
+async fn wait_for_deployments(session: &Session<'_>, moved: &NamedVersion) -> Result<(), CliError> {
+    for name in &moved.deployments {
+        let started = session.client.deployment(name, Duration::ZERO).await?;
+        deploy::wait_for_rollout(session, started).await.inspect_err(|_| {
+            session.console.eprint(&format!("the alias points to {moved}, but '{name}' has not followed it"));
+        })?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> {

@@ -376,3 +376,23 @@ fn a_split_query_and_a_changed_positive_class_are_reported() {
         assert_contains(&run(at, command).err, &["positive class", r#""bad" in d@1"#, r#""good" in d@2"#]);
     }
 }
+
+#[test]
+fn moving_an_alias_waits_for_the_deployment_that_follows_it() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "registry register birds/logistic birds").done();
+    run(at, "registry register birds/gaussian_nb birds").done();
+    run(at, "registry alias birds@champion 1").done();
+    run(at, "deploy birds@champion").done();
+    // An embedded cluster ends with its command, so it does not continue a rollout.
+    let serving = || run(at, "--json deployment ls").json()["items"][0]["serving"].clone();
+    run(at, "registry alias birds@champion 2").done();
+    assert_eq!(serving(), "birds@2");
+    run(at, "registry rollback birds@champion").done();
+    assert_eq!(serving(), "birds@1");
+    assert_eq!(
+        run(at, "--json registry alias birds@champion 2 --detach").json()["deployments"],
+        json!(["birds"])
+    );
+}

@@ -132,6 +132,11 @@ class Deployment(LiveResource, Annotated):
 
     def wait(self, timeout: float | None = None) -> Deployment:
         """Waits for the rollout. Raises OperationFailed if the version cannot be loaded, or TimeoutError."""
+        self._settle(timeout)
+        warn_once(self, self.view.get("notes"))
+        return self
+
+    def _settle(self, timeout: float | None) -> None:
         views = poll(
             self._cluster._workers,
             _path(self.name),
@@ -144,8 +149,6 @@ class Deployment(LiveResource, Annotated):
             self.view = view
         if failure := self.view.get("failure"):
             raise OperationFailed(f"cannot deploy {failure['model']}: {failure['reason']}")
-        warn_once(self, self.view.get("notes"))
-        return self
 
     def predict(
         self, table: Table, *, interval: float | None = None, max_failed: float | None = None, **reading: Json
@@ -284,11 +287,14 @@ class Deployment(LiveResource, Annotated):
         warn_once(self, self.view.get("notes"))
         return self
 
-    def rollback(self) -> Deployment:
-        """Stops a rollout, or else removes the canary, or else the shadow, or else goes back a version."""
+    def rollback(self, *, detach: bool = False) -> Deployment:
+        """Stops a rollout, or else removes the canary, or else the shadow, or else goes back a version.
+
+        Unless you ``detach``, it then calls :meth:`wait`.
+        """
         self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/rollback", {})
         warn_once(self, self.view.get("notes"))
-        return self
+        return self if detach else self.wait()
 
     def resume(self) -> Deployment:
         """Lets workflows promote new versions again after a rollback."""

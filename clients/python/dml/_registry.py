@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
@@ -16,6 +17,9 @@ from ._types import ArrayLike
 if TYPE_CHECKING:
     from ._cluster import Dataset, Model, Training
     from ._fitted_models import Fitted
+
+# The seconds for which a worker may predict with an alias's earlier version.
+_ALIAS_TTL = 1.0
 
 
 class ModelVersion(Resource, Annotated):
@@ -33,10 +37,15 @@ class ModelVersion(Resource, Annotated):
         """The model, for predicting and downloading."""
         return self._cluster.model(self.reference)
 
-    def set_alias(self, alias: str, *, expect: int | None = None) -> None:
-        """Points an alias to this version; with ``expect``, only if it now points to that one."""
+    def set_alias(self, alias: str, *, expect: int | None = None, detach: bool = False) -> None:
+        """Points an alias to this version; with ``expect``, only if it now points to that one.
+
+        Unless you ``detach``, it waits for the deployments that follow the alias, like :meth:`Deployment.wait`.
+        """
         path = f"{_path(self.name)}/aliases/{segment(alias)}"
-        warned(write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect)))
+        moved = warned(write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect)))
+        if not detach:
+            self._cluster.registry._wait_for_deployments(moved)
 
     def provenance(self) -> View:
         """Returns the workflow steps and queries that produced this version."""
@@ -155,10 +164,14 @@ class Registry(Routes):
         """Returns each ``alias`` with its ``version`` and ``history``."""
         return Listing(self._workers.json("GET", f"{_path(name)}/aliases")["items"], ("alias", "version"))
 
-    def rollback(self, name: str, alias: str) -> ModelVersion:
-        """Moves an alias back, and returns the version that it then points to."""
-        moved = write(self._workers, "POST", f"{_path(name)}/aliases/{segment(alias)}/rollback", {})
-        return self.get(name, warned(moved)["version"])
+    def rollback(self, name: str, alias: str, *, detach: bool = False) -> ModelVersion:
+        """Moves an alias back, and returns its version once that serves, or at once if you ``detach``."""
+        moved = warned(write(self._workers, "POST", f"{_path(name)}/aliases/{segment(alias)}/rollback", {}))
+        if not detach:
+            expiry = time.monotonic() + _ALIAS_TTL
+            self._wait_for_deployments(moved)
+            time.sleep(max(0, expiry - time.monotonic()))
+        return self.get(name, moved["version"])
 
     def remove_alias(self, name: str, alias: str) -> None:
         """Removes an alias."""
@@ -171,6 +184,10 @@ class Registry(Routes):
     def share(self, name: str, reader: str, *, revoke: bool = False) -> None:
         """Grants or revokes another owner's read access."""
         write(self._workers, "DELETE" if revoke else "PUT", f"{_path(name)}/readers/{segment(reader)}")
+
+    def _wait_for_deployments(self, moved: View) -> None:
+        for name in moved.get("deployments", ()):
+            self._cluster.deployments.get(name)._settle(None)
 
     def _prepare(self, model: Fitted, example: ArrayLike, spec: Spec) -> str | bytes | os.PathLike[str]:
         """Returns the name of a model in the cluster, or a file to upload, which includes `spec`."""

@@ -96,6 +96,20 @@ def test_a_registered_model_outlives_its_training(cluster, table, training, tmp_
     assert [version.version for version in registry.versions("churn")] == [1]
 
 
+def test_a_rollback_returns_when_it_has_taken_effect(cluster, training):
+    first, second = (cluster.registry.register("undone", training) for _ in range(2))
+    first.set_alias("champion")
+    deployment = cluster.deployments.deploy("undone", "undone@champion").wait()
+    second.set_alias("champion")
+    assert deployment.refresh().view["serving"] == "undone@2"
+    cluster.registry.rollback("undone", "champion")
+    assert deployment.refresh().view["serving"] == "undone@1"
+    assert deployment.rollback().view["serving"] == "undone@2"
+    deployment.delete()
+    cluster.registry.remove_alias("undone", "champion")
+    cluster.registry.purge("undone")
+
+
 def test_a_task_reads_a_file_as_in_training_and_keeps_the_types_of_an_upload(cluster):
     rows = [f"{n // 1000}.{n % 1000:03},5;{n % 7};{n}\n" for n in range(1000, 5000, 13)]
     training = cluster.train(("amount;k;y\n" + "".join(rows)).encode(), "y", "ridge").wait()

@@ -36,6 +36,9 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The time that a db node may take for a recovery.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The time for which a worker may predict with what a name or an alias meant before another worker changed it.
+pub const NAME_TTL: Duration = Duration::from_secs(1);
+
 /// The extent to which a cluster uses its ledger. Workers do not poll for features that are not in use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -15,13 +15,13 @@ use std::{
 
 use bytes::Bytes;
 use dml_core::{Digest, RecordKind, ledger::Actor};
-use dml_net_protocol::json::CachedJson;
+use dml_net_protocol::{json::CachedJson, ledger::NAME_TTL};
 use serde::Serialize;
 
 use crate::{models::resolved_model::ResolvedModel, trainings::training_status::TrainingSnapshot};
 
 /// Time to live of a cached lookup.
-const TTL: Duration = Duration::from_secs(1);
+const TTL: Duration = NAME_TTL;
 
 /// Maximum number of entries in each [`TtlMap`].
 const MAX_ENTRIES: usize = 1000;

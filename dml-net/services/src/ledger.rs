@@ -77,7 +77,12 @@ impl UserLedger {
     }
 
     pub(crate) fn named(&self, key: &Key, version: u64) -> NamedVersion {
-        NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() }
+        NamedVersion {
+            name: key.relative_to(self.own()),
+            version,
+            notes: Vec::new(),
+            deployments: Vec::new(),
+        }
     }
 
     /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.

@@ -244,12 +244,18 @@ Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
         /// Remove the alias
         #[arg(long, conflicts_with = "version")]
         remove: bool,
+        /// Return without waiting for the deployments that follow the alias
+        #[arg(long, requires = "version")]
+        detach: bool,
     },
     /// Move an alias back to its previous version; repeat to go further back
     Rollback {
         /// The registered model and the alias
         #[arg(value_name = "NAME@ALIAS")]
         alias: String,
+        /// Return without waiting for the deployments that follow the alias
+        #[arg(long)]
+        detach: bool,
     },
     /// Change the description and tags of a registered model or of one version
     #[command(group = clap::ArgGroup::new("change").args(["description", "tags", "untag"]).required(true).multiple(true))]

@@ -132,7 +132,8 @@ impl Client {
         self.send_empty(Method::DELETE, &alias_path(name, alias)).await.map(drop)
     }
 
-    /// Moves an alias back to its previous version. Calling it again goes further back.
+    /// Moves an alias back to its previous version. Calling it again goes further back. Use [`Self::deployment`] to
+    /// wait for the [deployments](NamedVersion::deployments) that follow it.
     pub async fn roll_back_alias(&self, name: &str, alias: &str) -> Result<NamedVersion, ClientError> {
         json(self.send_empty(Method::POST, &format!("{}/rollback", alias_path(name, alias))).await?).await
     }

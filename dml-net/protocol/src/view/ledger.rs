@@ -122,6 +122,10 @@ pub struct NamedVersion {
     /// Warnings about a registered model, or about the deployments that follow a moved alias. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<dml_core::Note>,
+    /// The deployments that are to serve the version, because they follow the moved alias. The move takes effect with
+    /// their rollouts. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<String>,
 }
 
 /// Formats the version as `NAME@VERSION`.

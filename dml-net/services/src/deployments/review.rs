@@ -5,7 +5,7 @@ use dml_core::{
     ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector, Workflow},
     serving::DeploymentStatus,
 };
-use dml_net_protocol::{problem::Problem, serving::StatusQuery};
+use dml_net_protocol::{problem::Problem, serving::StatusQuery, view::NamedVersion};
 
 use super::{
     differences,
@@ -288,20 +288,26 @@ impl Followers {
         Ok(Self(followers))
     }
 
-    /// Reviews the rollouts after the alias has moved to version `number`. The ledger holds back those of strict
+    /// Reviews the rollouts after the alias has `moved`, and adds the outcome to that. The ledger holds back those of strict
     /// deployments until then, so a failure here lets nothing through, and a repeated request completes the work.
     pub(crate) async fn review(
         self,
         ledger: &UserLedger,
         model: &Key,
-        number: u64,
-    ) -> Result<Vec<Note>, Problem> {
-        let mut notes = Vec::new();
+        moved: &mut NamedVersion,
+        is_rollback: bool,
+    ) -> Result<(), Problem> {
+        let number = moved.version;
         for DeploymentStatus { key, deployment, .. } in self.0 {
             let target = ledger.get(model.clone(), Selector::Number(number)).await?;
             let review = Review { ledger, key: &key };
             let mut found = review.follow(&deployment, &target).await?;
-            if found.iter().all(|note| note.code != "rollout-held") {
+            let is_held = found.iter().any(|note| note.code == "rollout-held");
+            // Holding back a new version is what strict inputs are for, but a rollback that is held has failed.
+            if !is_held || is_rollback {
+                moved.deployments.push(key.relative_to(ledger.own()));
+            }
+            if !is_held {
                 let trials = Trials { key: &key, own: ledger.own(), before: &deployment };
                 found.extend(trials.alias_warnings(&ledger.named(model, number).to_string()));
             }
@@ -311,9 +317,10 @@ impl Followers {
             for mut note in found {
                 note.message =
                     format!("in the deployment '{}', {}", key.relative_to(ledger.own()), note.message);
-                notes.push(note);
+                moved.notes.push(note);
             }
+            ledger.cx.worker.serving.wake();
         }
-        Ok(notes)
+        Ok(())
     }
 }

@@ -212,8 +212,9 @@ async fn move_alias(
 ) -> Result<NamedVersion, Problem> {
     let key = ledger.key(Model, name)?;
     let followers = Followers::of(ledger, &key, alias).await?;
+    let is_rollback = matches!(operation, Operation::RollBack { .. });
     let mut moved = ledger.write(idempotency, &key, operation).await?;
-    moved.notes = followers.review(ledger, &key, moved.version).await?;
+    followers.review(ledger, &key, &mut moved, is_rollback).await?;
     Ok(moved)
 }
 

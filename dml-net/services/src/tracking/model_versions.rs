@@ -1,6 +1,9 @@
 //! The registry's versions, as MLflow's clients see them. The fields that only MLflow has are tags of the version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dml_core::{ErrorCode, Scope, ledger::Namespace};
 use dml_net_protocol::{
@@ -23,6 +26,9 @@ use super::{
     state::{Entity, State},
 };
 use crate::{Requester, idempotency::IdempotencyKey, tracking_log::FILES_TAG};
+
+/// The time for which the move of an alias waits for rollouts. MLflow's client gives up after two minutes.
+const ROLLOUT_WAIT: Duration = Duration::from_secs(60);
 
 const SOURCE_TAG: &str = "mlflow.source";
 const RUN_TAG: &str = "mlflow.run_id";
@@ -210,7 +216,14 @@ impl Tracking<'_> {
                 result => result,
             };
         };
-        registry.set_alias(user, name, alias, &key, NewAlias { version, expect: None }).await.map(drop)
+        let moved = registry.set_alias(user, name, alias, &key, NewAlias { version, expect: None }).await?;
+        // MLflow's client has no other way to wait.
+        let started = tokio::time::Instant::now();
+        for deployment in &moved.deployments {
+            let wait = ROLLOUT_WAIT.saturating_sub(started.elapsed());
+            self.0.deployments().show(user, deployment, wait, false).await?;
+        }
+        Ok(())
     }
 
     /// Permanently removes one version or all, with their aliases. Those return if the removal is refused.

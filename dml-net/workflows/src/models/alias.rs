@@ -1,11 +1,15 @@
 //! The `alias` step.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use dml_core::ledger::{Reference, check_alias};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{checks, if_found, once::once, recency::NewerVersion, register::VersionOutputs};
+use super::{
+    checks, deploy::wait_for_rollout, if_found, once::once, recency::NewerVersion, register::VersionOutputs,
+};
 use crate::{Step, StepCheck, StepContext, StepError};
 
 /// Points an alias to a registered version.
@@ -67,6 +71,19 @@ impl Step for Alias {
         .await?;
         context.add_notes(&moved.notes);
         context.log(format!("pointed {target} to version {number}"));
+        let model = moved.to_string();
+        for name in &moved.deployments {
+            let Some(started) = if_found(context.client().deployment(name, Duration::ZERO).await)? else {
+                continue;
+            };
+            let ended = wait_for_rollout(context, started, &model).await?;
+            if let Some(failure) = ended.failure.filter(|failure| failure.model == model) {
+                return Err(StepError::permanent(format!(
+                    "{target} has moved, but {model} failed to load in '{name}': {}",
+                    failure.reason
+                )));
+            }
+        }
         Ok(version.into())
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dml_core::{Note, ledger::Reference};
-use dml_net_client::{Client, client::FILE_PREFIX};
+use dml_net_client::{Client, ClientError, client::FILE_PREFIX};
 use dml_net_protocol::{
     literal,
     view::{DeploymentView, ModelVersionView, NewDeployment, NewModelVersion},
@@ -193,14 +193,9 @@ pub(super) async fn roll_out(
     new: &NewDeployment,
     model: &str,
 ) -> Result<DeploymentView, ChangeError> {
-    let mut deployment = keyed.deploy(name, new).await?;
-    context.add_notes(&deployment.notes);
-    context.release_slot();
-    while deployment.loading.as_deref() == Some(model) {
-        let loaded = deployment.assignments.iter().filter(|worker| worker.loaded).count();
-        context.progress(format!("{loaded} of {} workers have loaded {model}", deployment.assignments.len()));
-        deployment = context.client().deployment(name, POLL_INTERVAL).await?;
-    }
+    let started = keyed.deploy(name, new).await?;
+    context.add_notes(&started.notes);
+    let deployment = wait_for_rollout(context, started, model).await?;
     let canary =
         deployment.canary.as_ref().filter(|_| new.canary.is_some()).map(|canary| canary.model.as_str());
     let shadow = deployment.shadow.as_deref().filter(|_| new.shadow);
@@ -217,4 +212,19 @@ pub(super) async fn roll_out(
             deployment.author
         ))),
     })
+}
+
+/// Waits without holding a slot until a deployment is no longer loading `model`.
+pub(super) async fn wait_for_rollout(
+    context: &StepContext,
+    mut deployment: DeploymentView,
+    model: &str,
+) -> Result<DeploymentView, ClientError> {
+    context.release_slot();
+    while deployment.loading.as_deref() == Some(model) {
+        let loaded = deployment.assignments.iter().filter(|worker| worker.loaded).count();
+        context.progress(format!("{loaded} of {} workers have loaded {model}", deployment.assignments.len()));
+        deployment = context.client().deployment(&deployment.name, POLL_INTERVAL).await?;
+    }
+    Ok(deployment)
 }
