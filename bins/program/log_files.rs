@@ -67,6 +67,16 @@ pub fn in_temporary_directory(logs: &LogBuffer, cluster: ClusterId, port: u16, m
     start(logs, &path, opened, max_bytes);
 }
 
+/// Returns the directory beside a worker's log files for the rows that it cannot store when it stops. `log_directory`
+/// is the configured one.
+pub fn spool(log_directory: Option<&Path>) -> Option<PathBuf> {
+    let parent = match log_directory {
+        Some(path) => path.to_owned(),
+        None => Some(temporary_root()).filter(|root| create_own_directory(root).is_ok())?,
+    };
+    Some(parent.join("unstored"))
+}
+
 fn start(logs: &LogBuffer, path: &Path, opened: io::Result<LogDirectory>, max_bytes: u64) {
     if let Err(error) = opened.and_then(|directory| logs.write_to(directory, max_bytes)) {
         let directory = path.display();

@@ -100,6 +100,12 @@ impl Worker {
         self.shared.flush_streams().await;
     }
 
+    /// Writes the rows that are not stored yet to [`Resources::spool`], without waiting for a db node.
+    #[doc(hidden)]
+    pub async fn spool(&self) {
+        self.shared.spool_rows().await;
+    }
+
     /// Returns an observer that adds the HTTP server's own refusals to the audit trail.
     #[doc(hidden)]
     pub fn refusal_observer(&self) -> RefusalObserver {

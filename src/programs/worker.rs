@@ -111,6 +111,7 @@ async fn run(
         Some(directory) => log_files::in_directory(&logs, directory, log_bytes),
         None => log_files::in_temporary_directory(&logs, dial.cluster(), options.listen.port(), log_bytes),
     }
+    resources.spool = log_files::spool(options.log_dir.as_deref());
     let link = Link::discover(discovery(&options.join, options.cache)?, dial);
     if let Some((identity, file)) = identity.clone().zip(node.identity.clone()) {
         let key = credentials.and_then(Credentials::into_key).map(Arc::new);

@@ -32,7 +32,9 @@ pub mod streams;
 mod threads;
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -51,7 +53,7 @@ use dml_net_transport::{
     telemetry::{logs::LogBuffer, metrics::MetricsSource},
 };
 use dml_net_workflows::{Connector, StepRunner};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use tokio::sync::watch;
 
 use self::{audit::AuditTrail, metrics::WorkerMetrics, slots::SlotTable, streams::Streams};
@@ -124,6 +126,7 @@ pub struct WorkerState {
     pub steps: StepRunner,
     pub identity_provider: Option<IdentityProvider>,
     pub streams: Arc<Streams>,
+    spool: Option<PathBuf>,
     pub audit: Arc<AuditTrail>,
     /// Set in an in-process cluster, whose db nodes cannot be scraped.
     pub embedded_db_metrics: OnceLock<MetricsSource>,
@@ -160,6 +163,7 @@ impl WorkerState {
         let streams = Arc::new(Streams::new(link.clone()));
         let retention = resources.audit_retention;
         let audit = Arc::new(AuditTrail::new(link.clone(), streams.clone(), retention, options.guarded));
+        let spool = resources.spool.clone();
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();
         let assistance = assistance::Assistance::new(&options, resources.identity.as_ref());
@@ -209,6 +213,7 @@ impl WorkerState {
             serving,
             steps,
             streams,
+            spool,
             audit,
             identity_provider,
             embedded_db_metrics: OnceLock::new(),
@@ -228,7 +233,7 @@ impl WorkerState {
             let steps = self.steps.run(connect, self.draining.subscribe(), self.paused.subscribe());
             let streams = async {
                 tokio::select! {
-                    () = self.streams.maintain() => {}
+                    _ = join(self.store_spooled_rows(), self.streams.maintain()) => {}
                     () = serving::drift::maintain(&self) => {}
                     () = self.audit.follow_node_events() => {}
                     () = compare_clocks(&self.link) => {}
@@ -255,8 +260,28 @@ impl WorkerState {
     pub async fn flush_streams(&self) {
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.serving.mirrors().drain()).await;
         if tokio::time::timeout(FLUSH_TIMEOUT, self.streams.flush_if_healthy()).await != Ok(true) {
-            tracing::error!("stopping with logged rows that could not be stored");
+            self.spool_rows().await;
         }
+    }
+
+    /// Leaves the rows that are not stored yet to the next worker, without waiting for a db node. It stores none afterwards.
+    pub async fn spool_rows(&self) {
+        let Some(directory) = &self.spool else {
+            return tracing::error!("stopping with logged rows that could not be stored");
+        };
+        if let Err(error) = self.streams.spool(directory, self.db_ids()).await {
+            tracing::error!(%error, "stopping with logged rows that could not be stored, nor kept on disk");
+        }
+    }
+
+    async fn store_spooled_rows(&self) {
+        if let Some(directory) = &self.spool {
+            self.streams.store_spooled(directory, &|| self.db_ids()).await;
+        }
+    }
+
+    fn db_ids(&self) -> BTreeSet<String> {
+        self.link.nodes().into_iter().filter_map(|(id, ..)| id).collect()
     }
 
     /// Gives running work until `timeout` to finish, releases the rest, and stores buffered rows.
@@ -297,7 +322,9 @@ impl WorkerState {
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.serving.mirrors().drain()).await;
         self.audit.close();
         serving::drift::flush(self, true);
-        self.streams.close(timeout).await;
+        if !self.streams.close(timeout).await && self.spool.is_none() {
+            tracing::error!("stopping with audit events or other buffered rows that could not be stored");
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A worker divides its memory limit among the program itself, headroom for the allocator, the blob cache, and a share per
 //! slot for small work units. The rest is its memory budget, from which everything large must reserve.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
 use dml_net_transport::{identity::Identity, oidc::IdentityProvider, storage::Storage};
@@ -56,6 +56,10 @@ pub struct Resources {
     pub identity_provider: Option<IdentityProvider>,
     /// The certificate with which the worker is served, so that its expiry is monitored.
     pub identity: Option<Identity>,
+    /// The directory in which a stopping worker leaves the logged rows that it cannot store, for the next one. Its parent
+    /// must exist, and no other user may write to it.
+    #[doc(hidden)]
+    pub spool: Option<PathBuf>,
 }
 
 impl Resources {

@@ -272,9 +272,7 @@ impl Process<'_> {
             };
             let mut grace = SHUTDOWN_GRACE;
             if matches!(outcome, Ok(Some(_))) {
-                if timeout(MOVE_TIMEOUT, worker.flush()).await.is_err() {
-                    console.eprint("warning: this machine has moved, and may lose the latest rows of prediction logs and of the audit trail");
-                }
+                let _ = timeout(MOVE_TIMEOUT, worker.flush()).await;
                 moved.notify_one();
                 grace = Duration::ZERO;
             }
@@ -303,7 +301,10 @@ impl Process<'_> {
         };
         let served = tokio::select! {
             ((), served) = join(serve_worker, serve_db(&registration, db.as_ref().zip(listeners.db), worker_has_stopped)) => served,
-            () = moved.notified().then(|()| sleep(MOVE_TIMEOUT)) => Ok(()),
+            () = moved.notified().then(|()| sleep(MOVE_TIMEOUT)) => {
+                worker.spool().await;
+                Ok(())
+            }
         };
         served.and(outcome)
     }
@@ -388,6 +389,7 @@ fn start_worker(
     settings.slots = options.slots.map_or(settings.slots, usize::from);
     let mut resources = options.resources.clone();
     resources.identity = Some(identity.clone());
+    resources.spool = Some(saved_cluster::directory(&connection.data).join("unstored"));
     let engine = Engine::new(connection.additions.registry.clone());
     let worker = Worker::builder(link.clone(), engine).options(settings).resources(resources).build();
     worker.set_paused(is_paused);

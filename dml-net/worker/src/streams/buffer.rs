@@ -34,7 +34,7 @@ impl Part {
             self.positions.sort_unstable();
         }
         let chunks = chunk::encode(&[chunk::with_system_columns(&self.rows, &self.positions, dropped)?])?;
-        Ok(EncodedSegment { columns: chunk::columns_of(&self.rows), chunks, _memory: None })
+        Ok(EncodedSegment::new(chunk::columns_of(&self.rows), chunks))
     }
 }
 
@@ -47,6 +47,10 @@ pub(super) struct EncodedSegment {
 }
 
 impl EncodedSegment {
+    pub(super) fn new(columns: Columns, chunks: Vec<EncodedChunk>) -> Self {
+        Self { columns, chunks, _memory: None }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.chunks.iter().map(|chunk| chunk.bytes.len()).sum()
     }

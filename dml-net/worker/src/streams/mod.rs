@@ -10,6 +10,7 @@ mod follow;
 mod quota;
 mod reader;
 mod segments;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -95,6 +96,8 @@ pub struct Streams {
     /// One task for each writer. Dropping the set ends them.
     tasks: Mutex<JoinSet<()>>,
     has_failed_to_close: AtomicBool,
+    /// The name of its file in the spool.
+    spool_id: u64,
 }
 
 #[compile_once]
@@ -108,6 +111,7 @@ impl Streams {
             writers: Mutex::default(),
             tasks: Mutex::default(),
             has_failed_to_close: AtomicBool::new(false),
+            spool_id: random(),
         }
     }
 
@@ -265,12 +269,11 @@ impl Streams {
         join_all(flushes).await.into_iter().all(|is_stored| is_stored.unwrap_or(false))
     }
 
-    /// Stores all buffered rows before the worker stops, unless that takes longer than `limit`.
-    pub(crate) async fn close(&self, limit: Duration) {
+    /// Stores all buffered rows before the worker stops, unless that takes longer than `limit`. Returns `false` if some remain.
+    pub(crate) async fn close(&self, limit: Duration) -> bool {
         if timeout(limit, self.flush(None)).await != Ok(true) {
-            tracing::error!("stopping with audit events or other buffered rows that could not be stored");
             self.has_failed_to_close.store(true, Relaxed);
-            return;
+            return false;
         }
         let compact = async {
             for writer in self.writers() {
@@ -279,6 +282,7 @@ impl Streams {
         };
         // An interrupted compaction is harmless.
         let _ = timeout(FINAL_COMPACTION_TIMEOUT, compact).await;
+        true
     }
 
     /// Compacts and expires all streams from time to time. Never completes.

@@ -304,3 +304,41 @@ async fn clearing_a_stream_keeps_the_rows_that_arrive_during_its_check() {
     streams.clear_if(&log("hr"), check).await.unwrap();
     assert_eq!(column(open(&streams).await, "n").await, [2]);
 }
+
+#[tokio::test]
+async fn spooled_rows_reach_their_own_cluster_once() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("unstored");
+    let dbs = |id: &str| std::collections::BTreeSet::from([id.to_owned()]);
+    let files = || std::fs::read_dir(&directory).unwrap().count();
+
+    // The network drops every packet, so the first flush is still waiting when the worker stops.
+    let silent = axum::Router::new().fallback(std::future::pending::<()>);
+    let offline = Streams::new(Link::new([Peer::router(silent)]));
+    offline.append(&log("hr"), now_ms(), numbers(0..3));
+    assert!(!offline.close(Duration::from_millis(10)).await);
+    for n in 3..5 {
+        offline.append(&log("hr"), now_ms(), numbers([n]));
+        offline.spool(&directory, dbs("db-1")).await.unwrap();
+    }
+    assert_eq!(files(), 1);
+    let file = std::fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
+    std::fs::copy(file, directory.join("copy.rows")).unwrap();
+
+    let db = Db::in_memory().unwrap();
+    let online = connect(&db);
+    let has_checked = tokio::sync::Notify::new();
+    let foreign = || {
+        has_checked.notify_one();
+        dbs("db-2")
+    };
+    tokio::select! {
+        () = online.store_spooled(&directory, &foreign) => panic!("another cluster got the rows"),
+        () = has_checked.notified() => assert_eq!(files(), 2),
+    }
+    online.store_spooled(&directory, &|| dbs("db-1")).await;
+    assert_eq!(files(), 0);
+    let mut values = column(open(&online).await, "n").await;
+    values.sort_unstable();
+    assert_eq!(values, [0, 1, 2, 3, 4]);
+}

@@ -18,7 +18,7 @@ use dml_net_client::link::Link;
 use dml_net_protocol::{problem::Problem, random::random};
 use dml_net_transport::telemetry::metrics::Counter;
 use tokio::{
-    sync::{Notify, Semaphore},
+    sync::{Notify, Semaphore, watch},
     time::timeout,
 };
 
@@ -58,6 +58,8 @@ pub(super) struct Writer {
     /// The number of segments that were stored since the last compaction.
     uncompacted: AtomicUsize,
     is_failing: AtomicBool,
+    /// Set once nothing is stored any more.
+    is_suspended: watch::Sender<bool>,
     has_rows: Notify,
     is_filling: Notify,
     needs_compaction: Notify,
@@ -86,6 +88,7 @@ impl Writer {
             flushes: AtomicUsize::new(0),
             uncompacted: AtomicUsize::new(0),
             is_failing: AtomicBool::new(false),
+            is_suspended: watch::Sender::new(false),
             has_rows: Notify::new(),
             is_filling: Notify::new(),
             needs_compaction: Notify::new(),
@@ -236,6 +239,20 @@ impl Writer {
         }
     }
 
+    /// Makes the running attempts to store a segment fail, and all later ones.
+    pub(super) fn suspend(&self) {
+        self.is_suspended.send_replace(true);
+    }
+
+    /// Returns the segments that a flush could not store.
+    pub(super) async fn unstored(&self) -> Vec<EncodedSegment> {
+        let unstored = self.unstored.lock().await;
+        unstored
+            .iter()
+            .map(|segment| EncodedSegment::new(segment.columns.clone(), segment.chunks.clone()))
+            .collect()
+    }
+
     fn empty_segment(&self, encoded: &EncodedSegment) -> Segment {
         Segment::new(self.stream.key.clone(), self.stream.retention_ms, encoded.columns.clone())
     }
@@ -247,7 +264,16 @@ impl Writer {
         }
     }
 
-    async fn store(&self, encoded: &EncodedSegment) -> Result<(), Problem> {
+    pub(super) async fn store(&self, encoded: &EncodedSegment) -> Result<(), Problem> {
+        let mut is_suspended = self.is_suspended.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_suspended.wait_for(|is_suspended| *is_suspended) => Err(Problem::unavailable("the worker is stopping")),
+            stored = self.upload(encoded) => stored,
+        }
+    }
+
+    async fn upload(&self, encoded: &EncodedSegment) -> Result<(), Problem> {
         let segment = self.empty_segment(encoded);
         let mut upload = SegmentUpload::begin(&self.link, segment, encoded.bytes() as u64).await?;
         upload.add(encoded.chunks.clone()).await?;
