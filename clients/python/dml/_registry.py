@@ -40,7 +40,7 @@ class ModelVersion(Resource, Annotated):
     def set_alias(self, alias: str, *, expect: int | None = None, detach: bool = False) -> None:
         """Points an alias to this version; with ``expect``, only if it now points to that one.
 
-        Unless you ``detach``, it waits for the deployments that follow the alias, like :meth:`Deployment.wait`.
+        Unless you ``detach``, it waits until the deployments that follow the alias serve this version.
         """
         path = f"{_path(self.name)}/aliases/{segment(alias)}"
         moved = warned(write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect)))

@@ -12,7 +12,6 @@ use std::{
 };
 
 use dml_core::stream::Position;
-use dml_net_protocol::compile_once;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -54,7 +53,6 @@ struct ChunkEntry {
 
 type Segments = Vec<(Stream, EncodedSegment)>;
 
-#[compile_once]
 impl Streams {
     /// Stops storing rows for good, and writes those that remain to a file in `directory`. `dbs` are the IDs of the
     /// cluster's db nodes. A later call replaces the file by one that also has the rows since.
@@ -96,9 +94,7 @@ impl Streams {
             }
         }
     }
-}
 
-impl Streams {
     async fn store_file(&self, path: PathBuf) {
         let source = path.clone();
         let loaded = spawn_blocking(move || load(BufReader::new(File::open(source)?))).await;
