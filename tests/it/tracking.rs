@@ -9,6 +9,10 @@ use std::{
     time::Duration,
 };
 
+use axum::{
+    extract::Request,
+    middleware::{Next, from_fn},
+};
 use dml::{
     Client, Cluster, Db, Peer, Registry, Worker,
     compute::Engine,
@@ -20,6 +24,7 @@ use dml::{
         link::Link,
         snapshot::Snapshot,
         transport::peer::InProcess,
+        worker::Resources,
     },
     store::MemoryStore,
     view::{AnnotationChange, AuditQuery, PruneRequest, Quota, SpaceQuery},
@@ -50,6 +55,16 @@ impl Mlflow {
         let api =
             Peer::router(Worker::new(link, Engine::new(Registry::default()), Default::default()).router());
         (Self::new(&api), Client::new([api]))
+    }
+
+    /// Returns a client of a new worker, and that worker's API.
+    fn with_memory(db: Peer, mebibytes: u64) -> (Self, Peer) {
+        let mut resources = Resources::default();
+        resources.memory = Some(mebibytes << 20);
+        let worker =
+            Worker::builder(Link::new([db]), Engine::new(Registry::default())).resources(resources).build();
+        let api = Peer::router(worker.router());
+        (Self::new(&api), api)
     }
 
     async fn call(&self, method: &str, route: &str, fields: Value) -> (u16, Value) {
@@ -142,11 +157,15 @@ fn at(n: u8) -> SocketAddr {
 
 /// Starts a db node that seeks the first two. Nothing reaches it until it is inserted into the transport.
 fn start_db(transport: &InProcess, n: u8) -> Db {
+    start_db_on(transport, n, Arc::default())
+}
+
+fn start_db_on(transport: &InProcess, n: u8, store: Arc<MemoryStore>) -> Db {
     let dials = transport.clone();
     let network =
         Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
     let options = db::Options { network: Some(network), ..db::Options::default() };
-    Db::start(Arc::new(MemoryStore::default()), options).unwrap()
+    Db::start(store, options).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,7 +240,7 @@ async fn concurrent_writes_survive_the_loss_of_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outage_marks_a_run_and_refuses_the_history_of_a_finished_one() {
+async fn an_outage_refuses_to_show_a_run_and_still_takes_its_points() {
     let transport = InProcess::default();
     let join = |n| {
         let db = start_db(&transport, n);
@@ -243,23 +262,135 @@ async fn an_outage_marks_a_run_and_refuses_the_history_of_a_finished_one() {
     wait_for_members(&client, 6).await;
     until(async || mlflow.call("GET", &format!("runs/get?run_id={earlier}"), Value::Null).await.0 == 200)
         .await;
-    let is_marked = async |run: &str| {
-        let tags = mlflow.get(&format!("runs/get?run_id={run}")).await["run"]["data"]["tags"].take();
-        tags.as_array().unwrap().iter().any(|tag| tag["key"] == "dml.incomplete")
-    };
-    assert!(!is_marked(&earlier).await);
 
     (1..=6).rev().for_each(|n| transport.remove(at(n)));
     wait_for_members(&client, 1).await;
     let run = mlflow.start(&json!("0"), "during").await;
     mlflow.log(&run, 1).await;
-    assert!(is_marked(&run).await);
-    assert_eq!(mlflow.steps(&run).await, [1]);
-    assert!(mlflow.0.get(&format!("/experiments/run?id={run}")).await.text.contains("Values may be missing"));
-
     mlflow.post("runs/update", json!({"run_id": run, "status": "FINISHED"})).await;
-    let history = format!("metrics/get-history?run_id={run}&metric_key=loss");
-    assert_eq!(mlflow.call("GET", &history, Value::Null).await.0, 503);
+    assert_unavailable(&mlflow, &run).await;
+}
+
+async fn assert_unavailable(mlflow: &Mlflow, run: &str) {
+    for path in [
+        format!("/api/2.0/mlflow/runs/get?run_id={run}"),
+        format!("/api/2.0/mlflow/metrics/get-history?run_id={run}&metric_key=loss"),
+        format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/weights"),
+        format!("/v1/tracked-curves?run_ids={run}"),
+        "/v1/audit".into(),
+    ] {
+        let page = mlflow.0.get(&path).await;
+        assert!(page.status == 503 && page.text.contains("unreachable db nodes"), "{path}: {}", page.text);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_alone_refuses_streams_until_another_returns() {
+    let stores: [Arc<MemoryStore>; 3] = Default::default();
+    let join = |transport: &InProcess, n: u8| {
+        let db = start_db_on(transport, n, stores[usize::from(n) - 1].clone());
+        transport.insert(at(n), db.router());
+        db
+    };
+    let transport = InProcess::default();
+    let [first, second, third] = [1, 2, 3].map(|n| join(&transport, n));
+    let (mlflow, client) = Mlflow::of_db(&first);
+    wait_for_members(&client, 3).await;
+    until(async || third.neighbors().len() == 2).await;
+    let run = mlflow.start(&json!("0"), "fit").await;
+    mlflow.log(&run, 1).await;
+    mlflow.put(&run, "weights", "early").await;
+    transport.remove(at(3));
+    drop(third);
+    wait_for_members(&client, 2).await;
+    mlflow.log(&run, 2).await;
+    [1, 2].into_iter().for_each(|n| transport.remove(at(n)));
+    drop((mlflow, client, first, second));
+
+    let transport = InProcess::default();
+    let third = join(&transport, 3);
+    let (mlflow, _) = Mlflow::of_db(&third);
+    assert_unavailable(&mlflow, &run).await;
+    let _second = join(&transport, 2);
+    until(async || mlflow.steps(&run).await == [1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_scan_serves_the_histories_of_all_metrics_and_later_points_join_them() {
+    let db = Db::in_memory().unwrap();
+    let fetches = Arc::new(AtomicI64::new(0));
+    let counter = fetches.clone();
+    let router = db.router().layer(from_fn(move |request: Request, next: Next| {
+        let is_fetch = request.method() == "GET" && request.uri().path().starts_with("/v1/blobs/");
+        counter.fetch_add(is_fetch.into(), SeqCst);
+        next.run(request)
+    }));
+    let (mlflow, _) = Mlflow::with_memory(Peer::router(router), 1024);
+    let run = mlflow.start(&json!("0"), "wide").await;
+    let points =
+        Vec::from_iter((0..20).map(|n| json!({"key": format!("m{n}"), "value": -n, "timestamp": 1})));
+    mlflow.post("runs/log-batch", json!({"run_id": run, "metrics": points})).await;
+    mlflow.log(&run, 5).await;
+    assert_eq!(mlflow.steps(&run).await, [5]);
+
+    let before = fetches.load(SeqCst);
+    for n in 0..20 {
+        let history = mlflow.get(&format!("metrics/get-history?run_id={run}&metric_key=m{n}")).await;
+        assert_eq!(history["metrics"][0]["value"], f64::from(-n));
+    }
+    assert!(before > 0 && fetches.load(SeqCst) == before);
+    Mlflow::of_db(&db).0.log(&run, 2).await;
+    assert_eq!(mlflow.steps(&run).await, [2, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tracked_runs_are_charged_to_the_memory_budget() {
+    let db = Db::in_memory().unwrap();
+    // This leaves a budget of 48 MiB.
+    let (small, api) = Mlflow::with_memory(Peer::router(db.router()), 100);
+    let charged = async || {
+        let page = small.0.get("/metrics").await.text;
+        let sample = page
+            .lines()
+            .find_map(|line| line.strip_prefix("dml_worker_memory_used_bytes{use=\"tracking\"} "));
+        (sample.unwrap().parse::<f64>().unwrap() as u64) >> 20
+    };
+    let pairs =
+        Vec::from_iter((0..100).map(|n| json!({"key": format!("k{n}"), "value": "x".repeat(20_000)})));
+    let experiment = json!("0");
+    let runs = join_all((0..15).map(|_| small.start(&experiment, "long"))).await;
+    let batch = |run: &String| json!({"run_id": run, "params": pairs});
+    for run in &runs[..10] {
+        small.post("runs/log-batch", batch(run)).await;
+    }
+
+    // A full worker refuses what would grow, and lets a script finish.
+    let longer_name = json!({"run_id": runs[0], "key": "mlflow.runName", "value": "longer"});
+    for (route, fields) in
+        [("runs/log-batch", batch(&runs[10])), ("runs/create", json!({})), ("runs/set-tag", longer_name)]
+    {
+        let (_, refusal) = small.call("POST", route, fields).await;
+        assert_eq!(refusal["code"], "not-enough-memory", "{route}: {refusal}");
+    }
+    assert!((24..=36).contains(&charged().await));
+    small.post("runs/update", json!({"run_id": runs[0], "status": "FINISHED"})).await;
+
+    // A page keeps its memory until it has been sent.
+    let search = json!({"experiment_ids": ["0"], "filter": "status = 'FINISHED'"}).to_string();
+    let request = Request::post("/api/2.0/mlflow/runs/search").header("content-type", "application/json");
+    let response = api.call(request.body(search.into()).unwrap()).await.unwrap();
+    assert!(
+        !small.0.get("/metrics").await.text.contains("dml_worker_memory_used_bytes{use=\"requests\"} 0\n")
+    );
+    drop(response);
+
+    // What a larger worker has stored is refused, and not kept.
+    let (large, _) = Mlflow::with_memory(Peer::router(db.router()), 1024);
+    for run in &runs[10..] {
+        large.post("runs/log-batch", batch(run)).await;
+    }
+    assert_eq!(small.get("experiments/get?experiment_id=0").await["code"], "not-enough-memory");
+    until(async || charged().await == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

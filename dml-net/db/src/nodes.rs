@@ -1,10 +1,10 @@
 //! A db node's `GET /v1/nodes` handler. It lists all nodes as this node sees them or, on request, as each db
 //! node reports itself.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use axum::extract::{Query, State};
-use dml_core::{node::Request, swim::Health};
+use dml_core::{Node, NodeId, node::Request, swim::Health};
 use dml_net_protocol::{
     json::Json,
     problem::Problem,
@@ -66,8 +66,14 @@ pub(super) async fn list(
         items.extend(join_all(views).await);
     }
     if query.each {
-        let health = db.state.inbox.inspect(|node| {
-            (Vec::from_iter(node.slow_nodes()), node.may_lack_resources(), node.may_lack_segments())
+        let heard = db.state.membership.as_ref().map(heard_members).unwrap_or_default();
+        let health = db.state.inbox.inspect(move |node| {
+            let may_lag = may_lag(node, &heard);
+            (
+                Vec::from_iter(node.slow_nodes()),
+                may_lag || node.may_lack_resources(),
+                may_lag || node.may_lack_segments(),
+            )
         });
         let (slow, lacks_resources, lacks_segments) = health.await.ok_or_else(stopped)?;
         items[0].lacks_resources = lacks_resources;
@@ -80,6 +86,23 @@ pub(super) async fn list(
     }
     let has_removals = db.state.membership.as_ref().is_some_and(Membership::has_removals);
     Ok(Json(NodeList { page: Page { items, next_cursor: None }, has_removals }))
+}
+
+/// Returns the members that this node has heard from since it started.
+fn heard_members(membership: &Membership) -> BTreeSet<NodeId> {
+    // Read first, so that the age of a member that was never heard from is at least this.
+    let uptime = membership.uptime();
+    let heard = membership.nodes().into_iter().filter(|other| other.age < uptime);
+    heard.map(|other| other.member.id).collect()
+}
+
+/// Returns `true` if at least half of the members have been away since this node started. They may have acknowledged
+/// writes while it was down, which no active node knows of.
+fn may_lag(node: &Node, heard: &BTreeSet<NodeId>) -> bool {
+    let replaced = node.replaced_members();
+    let others = Vec::from_iter(node.members().filter(|(member, _)| !replaced.contains(&member.id)));
+    let away = others.iter().filter(|(member, is_active)| !is_active && !heard.contains(&member.id));
+    2 * away.count() > others.len()
 }
 
 /// Returns the other db nodes. In a shared cluster, those include the members that have been away since before this one joined.

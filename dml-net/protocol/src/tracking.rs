@@ -9,9 +9,6 @@ pub const TRAININGS_EXPERIMENT: &str = "1000000000000000";
 pub const ARTIFACT_SCHEME: &str = "mlflow-artifacts:/";
 pub const ARTIFACTS_PATH: &str = "/api/2.0/mlflow-artifacts/artifacts";
 
-/// The tag of a run that was read while some of its values may have been out of reach. Its value explains that.
-pub const INCOMPLETE_TAG: &str = "dml.incomplete";
-
 /// The route of the console's [`Curve`]s.
 pub const CURVES_PATH: &str = "/v1/tracked-curves";
 

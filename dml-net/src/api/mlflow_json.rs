@@ -13,6 +13,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::Page,
 };
+use dml_net_transport::memory::Reservation;
 use serde::{Serialize, Serializer, de::DeserializeOwned, ser::SerializeMap};
 use serde_json::{Map, Value, json};
 
@@ -24,6 +25,9 @@ const LISTS: [&str; 3] = ["order_by", "stages", "run_ids"];
 /// The fields that are integers, which may be sent as strings.
 const INTEGERS: [&str; 6] =
     ["timestamp", "step", "start_time", "end_time", "max_results", "creation_timestamp_ms"];
+
+/// The memory for decoding and storing a request, as a multiple of that for parsing its body.
+const HANDLING_FACTOR: u64 = 3;
 
 /// Returns `true` for a path that only MLflow's clients request.
 pub(super) fn is_mlflow_path(path: &str) -> bool {
@@ -76,7 +80,10 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
         if ![Method::GET, Method::HEAD].contains(request.method()) {
+            let memory = Reservation::of_request();
+            let before = memory.bytes();
             let JsonBody(fields) = JsonBody::from_request(request, state).await?;
+            memory.grow_to(before + HANDLING_FACTOR * memory.bytes().saturating_sub(before)).await?;
             return Ok(Self(normalized(fields)));
         }
         let (mut head, _) = request.into_parts();
@@ -181,7 +188,10 @@ pub(super) async fn add_error_code(response: Response) -> Response {
     let (error_code, status) = match problem.status {
         _ if problem.is(ErrorCode::VersionConflict) => ("RESOURCE_ALREADY_EXISTS", StatusCode::BAD_REQUEST),
         // Clients would repeat a request whose code is RESOURCE_EXHAUSTED.
-        _ if problem.is(ErrorCode::QuotaExceeded) || problem.is(ErrorCode::StorageQuotaExceeded) => {
+        _ if problem.is(ErrorCode::QuotaExceeded)
+            || problem.is(ErrorCode::StorageQuotaExceeded)
+            || problem.is(ErrorCode::NotEnoughMemory) =>
+        {
             ("RESOURCE_LIMIT_EXCEEDED", head.status)
         }
         401 => ("UNAUTHENTICATED", head.status),

@@ -7,7 +7,7 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     format::{abbreviate, elapsed, utc_time},
     routes::escape,
-    tracking::{INCOMPLETE_TAG, Metric, Pair, Run, Search},
+    tracking::{Metric, Pair, Run, Search},
 };
 use maud::{Markup, html};
 
@@ -53,7 +53,6 @@ pub(super) async fn run(
         Vec::from_iter(data.tags.iter().map(|tag| Pair::new(&tag.key, abbreviate(&tag.value, TAG_CHARS))));
     let main = html! {
         h1 { (info.run_name) }
-        (outage_notice(data.tags.iter()))
         p {
             (status(info)) @if info.lifecycle_stage == "deleted" { " " (format::badge("deleted", "bad")) }
             " Started " (utc_time(info.start_time.max(0) as u64))
@@ -94,11 +93,6 @@ pub(super) async fn run(
     Ok(layout.page(&info.run_name, main))
 }
 
-fn outage_notice<'a>(mut tags: impl Iterator<Item = &'a Pair>) -> Markup {
-    let outage = tags.find(|tag| tag.key == INCOMPLETE_TAG);
-    html! { @if let Some(outage) = outage { p.notice { "Values may be missing, because " (outage.value) "." } } }
-}
-
 fn pairs(title: &str, pairs: &[Pair]) -> Markup {
     html! {
         section.panel {
@@ -137,7 +131,6 @@ pub(super) async fn comparison(
         BTreeSet::from_iter(runs.iter().flat_map(|run| &run.data.metrics).map(|metric| &metric.key));
     let main = html! {
         h1 { "Compare runs" }
-        (outage_notice(runs.iter().flat_map(|run| &run.data.tags)))
         @if runs.is_empty() { p.empty { "Select the " a href="experiments" { "runs" } " to compare." } } @else {
             @if runs.len() < ids.len() { p.notice { "Only the first " (MAX_COMPARED) " of " (ids.len()) " are compared." } }
             h2 { "Scores" }

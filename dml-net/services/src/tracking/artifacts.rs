@@ -114,6 +114,10 @@ impl Tracking<'_> {
     pub async fn artifact(&self, user: &Requester, path: &str) -> Result<(u64, ByteStream), Problem> {
         let session = self.open(user, Scope::Read).await?;
         let Location { subject, path } = Location::parse(path)?;
+        // A later upload may have replaced the file, unless it is that of a version.
+        if subject.kind != Kind::Version {
+            session.require_complete().await?;
+        }
         let Some(file) = session.find(&subject, |_, entity| entity.file(&path)).await? else {
             session.require_complete().await?;
             return Err(Problem::not_found(format!(
@@ -192,7 +196,7 @@ async fn list(session: &Session, location: &Location) -> Result<Artifacts, Probl
     }
     // A client would take part of a model's directory for the whole.
     session.require_complete().await?;
-    session.find(&location.subject, |_, entity| entries(entity)).await
+    session.show(&location.subject, |_, entity| entries(entity)).await
 }
 
 /// Stores the content of an artifact, whose `length` may have been announced.

@@ -15,7 +15,7 @@ use super::{
     filter::{Field, Group, Schema},
     limits::{MAX_NAME, MAX_VALUE, check_length, invalid, tag_changes},
     search::{Query, Value},
-    session::{already_exists, missing},
+    session::{already_exists, found, missing},
     state::{Entity, State},
     views,
 };
@@ -61,16 +61,15 @@ impl Tracking<'_> {
     /// Returns an experiment, even a deleted one.
     pub async fn experiment(&self, user: &Requester, id: &str) -> Result<Experiment, Problem> {
         let session = self.open(user, Scope::Read).await?;
-        session.find(&Kind::Experiment.of(id), |state, entity| views::experiment(state, id, entity)).await
+        session.show(&Kind::Experiment.of(id), |state, entity| views::experiment(state, id, entity)).await
     }
 
     /// Returns the experiment of a name. One that is out of reach counts as missing, because creating it again joins it.
     pub async fn experiment_named(&self, user: &Requester, name: &str) -> Result<Experiment, Problem> {
         let session = self.open(user, Scope::Read).await?;
-        let found = session
-            .log
-            .read(|state| named(state, name).map(|(id, entity)| views::experiment(state, id, entity)));
-        found.ok_or_else(|| missing(&Kind::Experiment.of(name)))
+        let id = session.log.read(|state| named(state, name).map(|(id, _)| id.to_owned()));
+        let id = id.ok_or_else(|| missing(&Kind::Experiment.of(name)))?;
+        session.show(&Kind::Experiment.of(&id), |state, entity| views::experiment(state, &id, entity)).await
     }
 
     /// Gives an experiment another name.
@@ -91,16 +90,18 @@ impl Tracking<'_> {
         user: &Requester,
         search: Search,
     ) -> Result<Page<Experiment>, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         let query = Query::parse(&SCHEMA, &search)?;
-        session.require_complete().await?;
         let run = move |state: &State| {
             let all = state.all(Kind::Experiment);
             let visible =
                 all.filter(|(_, entity)| query.includes(state.is_deleted(Kind::Experiment, entity)));
-            query.run(visible, value, |(id, entity)| views::experiment(state, id, entity))
+            query.run(visible, value, found)
         };
-        session.log.scan(run).await
+        let view = |state: &State, id: &str| {
+            Some(views::experiment(state, id, state.get(&Kind::Experiment.of(id))?))
+        };
+        session.show_page(session.log.scan(run).await?, view).await
     }
 }
 

@@ -2,22 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::Scope;
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
     tracking::{Curve, HistoryQuery, Metric},
     view::Page,
 };
+use dml_net_transport::memory::Reservation;
 use dml_net_worker::streams::Selection;
 
 use super::{
     Tracking,
-    change::{Change, Kind, Point, Rows},
+    change::{Change, Kind, Place, Point, Rows},
     limits::{check_count, invalid},
     search::{bad_page_token, page_size},
-    session::Session,
-    state::{Entity, State},
+    session::{Session, reserve_page},
     trainings, views,
 };
 use crate::{Requester, lookup::internal_error};
@@ -30,8 +29,9 @@ const MAX_CURVE_RUNS: usize = 25;
 const MAX_CURVES: usize = 200;
 const MAX_CURVE_POINTS: usize = 400;
 
-/// A point's place in a history, which also identifies it: its time, its step, and the rank of its value.
-type Place = (i64, i64, (i64, bool));
+/// The memory of a point in a map, and in a response with its JSON, without the name of its metric.
+const POINT_BYTES: usize = 128;
+const RESPONSE_POINT_BYTES: usize = 400;
 
 #[compile_once]
 impl Tracking<'_> {
@@ -42,58 +42,40 @@ impl Tracking<'_> {
         id: &str,
         query: HistoryQuery,
     ) -> Result<Page<Metric>, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         let HistoryQuery { metric_key, max_results, page_token } = query;
         let limit = page_size(max_results.unwrap_or(MAX_POINTS), MAX_POINTS)?;
         let after = Some(page_token).filter(|token| !token.is_empty());
         let after: Option<Place> =
             after.map(|token| serde_json::from_str(&token)).transpose().map_err(|_| bad_page_token())?;
-        let mut points = BTreeMap::<Place, Point>::new();
-        if let Some(mut training) = trainings::find(&session.cx, id).await? {
-            points.extend(
-                training
-                    .metrics
-                    .remove(&metric_key)
-                    .into_iter()
-                    .flatten()
-                    .map(|point| (place(&point), point)),
-            );
-        } else {
-            // `log_model` reads the histories of its run, and must not fail. Only those are expected to be unfinished.
-            let is_running =
-                |state: &State, run: &Entity| views::run_info(state, id, run).status == "RUNNING";
-            if !session.find(&Kind::Run.of(id), is_running).await? {
-                session.require_complete().await?;
+        // One more than a page shows that another follows.
+        let points = match trainings::find(&session.cx, id).await? {
+            Some(training) => {
+                training.metrics.get(&metric_key).into_iter().flatten().map(Point::place).collect()
             }
-            let wanted = metric_key.clone();
-            // One more than a page shows that another follows.
-            let keep_first =
-                move |points: &mut BTreeMap<Place, Point>, _: &str, key: String, point: Point| {
-                    if key == wanted && Some(place(&point)) > after {
-                        points.insert(place(&point), point);
-                        if points.len() > limit + 1 {
-                            points.pop_last();
-                        }
-                    }
-                };
-            points = fold_points(&session, &[id.into()], points, keep_first).await?;
-        }
+            None => first_points(&session, id, &metric_key, after, limit + 1).await?,
+        };
         let has_more = points.len() > limit;
         if has_more && max_results.is_none() {
             return Err(invalid(format!(
                 "the metric has more than {MAX_POINTS} points: page with max_results"
             )));
         }
-        let last = points.keys().nth(limit - 1).filter(|_| has_more);
+        reserve_page((points.len() * (RESPONSE_POINT_BYTES + 4 * metric_key.len())) as u64).await?;
+        let last = points.get(limit - 1).filter(|_| has_more);
         Ok(Page {
             next_cursor: last.map(|place| serde_json::to_string(place).expect("a tuple has no keys")),
-            items: points.values().take(limit).map(|point| views::metric(id, &metric_key, point)).collect(),
+            items: points
+                .iter()
+                .take(limit)
+                .map(|place| views::metric(id, &metric_key, &Point::at(*place)))
+                .collect(),
         })
     }
 
     /// Returns the curves of the runs' metrics over their steps.
     pub async fn curves(&self, user: &Requester, ids: &[String]) -> Result<Vec<Curve>, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         check_count("runs", ids.len(), MAX_CURVE_RUNS)?;
         let mut curves = BTreeMap::new();
         for id in ids {
@@ -113,23 +95,56 @@ impl Tracking<'_> {
                     curve.add(point);
                 }
             };
-        let curves = fold_points(&session, ids, curves, add).await?.into_iter();
+        let count = |curves: &BTreeMap<(String, String), ThinnedCurve>| {
+            curves.values().map(|curve| curve.latest.len()).sum()
+        };
+        let curves = fold_points(&session, ids, curves, add, count).await?.into_iter();
         Ok(curves.map(|((run_id, key), curve)| Curve { run_id, key, points: curve.points() }).collect())
     }
 }
 
-fn place(point: &Point) -> Place {
-    (point.time, point.step, point.value_rank())
+/// Returns the first `count` distinct points of a run's metric that follow `after`.
+async fn first_points(
+    session: &Session,
+    id: &str,
+    key: &str,
+    after: Option<Place>,
+    count: usize,
+) -> Result<Vec<Place>, Problem> {
+    let run = Kind::Run.of(id);
+    if !session.find(&run, |_, run| run.metrics.contains_key(key)).await? {
+        return Ok(Vec::new());
+    }
+    let histories = session.log.histories.open(&run, key, &session.cx.worker.memory);
+    if let Some(points) = histories.page(key, after, count) {
+        return Ok(points);
+    }
+    // The scan collects the page too, because the metric may not fit into the cache.
+    let cache = histories.clone();
+    let wanted = key.to_owned();
+    let keep_first = move |points: &mut BTreeSet<Place>, _: &str, key: String, point: Point| {
+        cache.add(&key, &point);
+        if key == wanted && Some(point.place()) > after {
+            points.insert(point.place());
+            if points.len() > count {
+                points.pop_last();
+            }
+        }
+    };
+    let points = fold_points(session, &[id.into()], BTreeSet::new(), keep_first, BTreeSet::len).await?;
+    histories.set_complete();
+    Ok(points.into_iter().collect())
 }
 
 /// Calls `add` with the run, the metric and each point that some runs have logged. A point may be repeated.
 ///
-/// Points on unreachable db nodes are left out.
+/// `count` returns the number of points in the result, whose memory is charged to the request.
 async fn fold_points<T: Send + 'static>(
     session: &Session,
     ids: &[String],
     mut result: T,
     add: impl Fn(&mut T, &str, String, Point) + Clone + Send + 'static,
+    count: fn(&T) -> usize,
 ) -> Result<T, Problem> {
     let mut times = BTreeSet::new();
     let mut runs = BTreeMap::new();
@@ -148,7 +163,7 @@ async fn fold_points<T: Send + 'static>(
         until_ms: times.last().copied(),
         ..Selection::default()
     };
-    let mut reader = session.cx.worker.streams.read_reachable(&session.log.stream, range).await?;
+    let mut reader = session.cx.worker.streams.read(&session.log.stream, range).await?;
     while let Some(table) = reader.next_batch().await? {
         let add = add.clone();
         let runs = runs.clone();
@@ -165,6 +180,8 @@ async fn fold_points<T: Send + 'static>(
             Ok::<T, Problem>(result)
         };
         result = tokio::task::spawn_blocking(fold).await.map_err(internal_error)??;
+        let bytes = count(&result) * POINT_BYTES;
+        Reservation::of_request().grow_to(bytes as u64).await?;
     }
     Ok(result)
 }

@@ -18,7 +18,7 @@ use super::{
     limits::{MAX_NAME, check_length, invalid, quoted, tag_changes},
     runs::{origin_within, param_changes},
     search::{Query, Value},
-    session::{already_exists, missing, new_id},
+    session::{already_exists, found, missing, new_id},
     state::{Entity, State},
     views,
 };
@@ -78,12 +78,12 @@ impl Tracking<'_> {
 
     /// Returns a logged model that is not deleted.
     pub async fn model(&self, user: &Requester, id: &str) -> Result<LoggedModel, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         let subject = Kind::Model.of(id);
         let view = |state: &State, entity: &Entity| {
             (!state.is_deleted(Kind::Model, entity)).then(|| views::logged_model(id, entity))
         };
-        session.find(&subject, view).await?.ok_or_else(|| missing(&subject))
+        session.show(&subject, view).await?.ok_or_else(|| missing(&subject))
     }
 
     /// Sets the status of a logged model, once its files are stored or have failed.
@@ -122,7 +122,7 @@ impl Tracking<'_> {
         user: &Requester,
         search: Search<ModelOrder>,
     ) -> Result<Page<LoggedModel>, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         if search.datasets.iter().any(|dataset| dataset.dataset_name.is_empty()) {
             return Err(invalid("each of the datasets needs a dataset_name"));
         }
@@ -131,7 +131,6 @@ impl Tracking<'_> {
             Ok((Field { dataset: term.dataset.clone(), ..field }, term.ascending == Some(false)))
         });
         let query = Query::ordered(&SCHEMA, &search, order.collect::<Result<_, Problem>>()?)?;
-        session.require_complete().await?;
         let experiments = BTreeSet::from_iter(search.experiment_ids);
         let datasets = search.datasets;
         let run = move |state: &State| {
@@ -144,13 +143,10 @@ impl Tracking<'_> {
                     && !state.is_deleted(Kind::Model, entity)
                     && is_measured(entity)
             });
-            query.run(
-                visible,
-                |model, field| value(model, field, &datasets),
-                |(id, entity)| views::logged_model(id, entity),
-            )
+            query.run(visible, |model, field| value(model, field, &datasets), found)
         };
-        session.log.scan(run).await
+        let view = |state: &State, id: &str| Some(views::logged_model(id, state.get(&Kind::Model.of(id))?));
+        session.show_page(session.log.scan(run).await?, view).await
     }
 }
 

@@ -56,6 +56,10 @@ impl Tracking<'_> {
         Session::open(self.0.authorize(user, scope)?).await
     }
 
+    async fn open_complete(&self, user: &Requester) -> Result<Session, Problem> {
+        Session::open_complete(self.0.authorize(user, Scope::Read)?).await
+    }
+
     /// Deletes or restores an experiment, a run or a logged model. Its data stays until it is pruned.
     pub async fn set_deleted(
         &self,

@@ -38,7 +38,7 @@ pub(crate) async fn prune(
     owners.retain(|other| owner.is_none_or(|owner| owner == *other));
     for owner in owners {
         cx.worker.streams.require_complete().await?;
-        let log = cx.tracking_logs.open(&cx.worker.streams, owner);
+        let log = cx.tracking_logs.open(&cx.worker, owner);
         let registered = Registered::read(cx, owner).await?;
         // This is the last wait before the purge, so that a restore has the least time to be missed.
         log.catch_up().await?;

@@ -1,14 +1,17 @@
 //! Runs, and what they log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dml_core::Scope;
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
     tracking::{
-        ARTIFACT_SCHEME, Dataset, DatasetInput, INCOMPLETE_TAG, Metric, NewRun, Pair, Run, RunData, RunInfo,
-        RunInputs, RunOutputs, RunUpdate, Search, TRAININGS_EXPERIMENT,
+        ARTIFACT_SCHEME, Dataset, DatasetInput, Metric, NewRun, Pair, Run, RunData, RunInfo, RunInputs,
+        RunOutputs, RunUpdate, Search, TRAININGS_EXPERIMENT,
     },
     view::Page,
 };
@@ -23,7 +26,7 @@ use super::{
         check_pair, invalid, quoted, tag_changes,
     },
     search::{Query, Value},
-    session::{Session, already_exists, new_id},
+    session::{Session, already_exists, found, new_id},
     state::{DEFAULT_EXPERIMENT, Entity, State},
     trainings, views,
 };
@@ -84,16 +87,11 @@ impl Tracking<'_> {
 
     /// Returns a run with the latest point of each metric. The ID may be that of a training.
     pub async fn run(&self, user: &Requester, id: &str) -> Result<Run, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         if let Some(training) = trainings::find(&session.cx, id).await? {
             return Ok(session.log.read(|state| views::run(state, id, &training)));
         }
-        let mut run = session.find(&Kind::Run.of(id), |state, entity| views::run(state, id, entity)).await?;
-        // A refusal would stop the script that is logging to the run.
-        if let Err(outage) = session.require_complete().await {
-            run.data.tags.push(Pair::new(INCOMPLETE_TAG, outage.detail));
-        }
-        Ok(run)
+        session.show(&Kind::Run.of(id), |state, entity| views::run(state, id, entity)).await
     }
 
     /// Changes the status, the end time or the name of a run.
@@ -189,23 +187,28 @@ impl Tracking<'_> {
 
     /// Returns a page of the runs that match.
     pub async fn search_runs(&self, user: &Requester, search: Search) -> Result<Page<Run>, Problem> {
-        let session = self.open(user, Scope::Read).await?;
+        let session = self.open_complete(user).await?;
         let query = Query::parse(&SCHEMA, &search)?;
-        session.require_complete().await?;
         let experiments = BTreeSet::from_iter(search.experiment_ids);
         let trainings = match experiments.contains(TRAININGS_EXPERIMENT) {
             true => trainings::all(self.0, user).await?,
             false => Vec::new(),
         };
+        let trainings = Arc::new(BTreeMap::from_iter(trainings));
+        let searched = trainings.clone();
         let run = move |state: &State| {
-            let all = state.all(Kind::Run).chain(trainings.iter().map(|(id, entity)| (id.as_str(), entity)));
+            let all = state.all(Kind::Run).chain(searched.iter().map(|(id, entity)| (id.as_str(), entity)));
             let visible = all.filter(|(_, entity)| {
                 experiments.contains(&entity.origin().experiment)
                     && query.includes(state.is_deleted(Kind::Run, entity))
             });
-            query.run(visible, value, |(id, entity)| views::run(state, id, entity))
+            query.run(visible, value, found)
         };
-        session.log.scan(run).await
+        let view = move |state: &State, id: &str| {
+            let entity = trainings.get(id).or_else(|| state.get(&Kind::Run.of(id)))?;
+            Some(views::run(state, id, entity))
+        };
+        session.show_page(session.log.scan(run).await?, view).await
     }
 }
 

@@ -3,7 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use dml_core::{Digest, ErrorCode};
-use dml_net_protocol::{format::count, problem::Problem, random::random, tracking::TRAININGS_EXPERIMENT};
+use dml_net_protocol::{
+    format::{count, size},
+    problem::Problem,
+    random::random,
+    tracking::TRAININGS_EXPERIMENT,
+    view::Page,
+};
+use dml_net_transport::memory::Reservation as MemoryReservation;
 use dml_net_worker::audit;
 
 use super::{
@@ -21,6 +28,9 @@ use crate::{
 /// The time for which a run still takes points after another worker has deleted it.
 const MAX_STALENESS: Duration = Duration::from_secs(1);
 
+/// The memory of a view and its JSON, as a multiple of that of its entity.
+const VIEW_FACTOR: u64 = 3;
+
 pub(super) struct Session {
     pub(super) cx: Context,
     pub(super) log: Arc<Log>,
@@ -32,6 +42,13 @@ impl Session {
         let session = Self::unread(cx);
         session.log.catch_up().await?;
         Ok(session)
+    }
+
+    /// Like [`Self::open`], but fails if some writes may be out of reach.
+    pub(super) async fn open_complete(cx: Context) -> Result<Self, Problem> {
+        // Check first, or a db node that returns in between would vouch for rows that were not read.
+        cx.worker.streams.require_complete().await?;
+        Self::open(cx).await
     }
 
     /// Like [`Self::open`], but asks no db node if all the subjects were active a moment ago.
@@ -48,7 +65,7 @@ impl Session {
     }
 
     fn unread(cx: Context) -> Self {
-        Self { log: cx.tracking_logs.open(&cx.worker.streams, cx.own()), cx }
+        Self { log: cx.tracking_logs.open(&cx.worker, cx.own()), cx }
     }
 
     /// Fails if some changes may be out of reach, so that a list could be wrong.
@@ -66,6 +83,30 @@ impl Session {
             Some(found) => Ok(found),
             None => self.require_complete().await.and(Err(missing(subject))),
         }
+    }
+
+    /// Like [`Self::find`], for a view with all of a subject's entries, whose memory is charged to the request.
+    pub(super) async fn show<T: Send>(
+        &self,
+        subject: &Subject,
+        view: impl FnOnce(&State, &Entity) -> T + Send,
+    ) -> Result<T, Problem> {
+        let memory = self.find(subject, |_, entity| entity.memory()).await?;
+        MemoryReservation::of_request().grow_to(VIEW_FACTOR * memory).await?;
+        self.find(subject, view).await
+    }
+
+    /// Returns the views of a page of [search results](found), whose memory is charged to the request.
+    pub(super) async fn show_page<T: Send + 'static>(
+        &self,
+        page: Page<(String, u64)>,
+        view: impl Fn(&State, &str) -> Option<T> + Send + 'static,
+    ) -> Result<Page<T>, Problem> {
+        let Page { items, next_cursor } = page;
+        reserve_page(VIEW_FACTOR * items.iter().map(|(_, memory)| memory).sum::<u64>()).await?;
+        let items =
+            self.log.scan(move |state| Vec::from_iter(items.iter().filter_map(|(id, _)| view(state, id))));
+        Ok(Page { items: items.await?, next_cursor })
     }
 
     /// Checks that a subject exists, and is not one of DML's trainings. Returns `true` if it is deleted.
@@ -106,6 +147,7 @@ impl Session {
             );
             return Err(Problem::of(ErrorCode::QuotaExceeded, detail));
         }
+        self.log.require_free_memory()?;
         self.reserve(0).await.map(drop)
     }
 
@@ -123,6 +165,12 @@ impl Session {
         self.log.read(|state| {
             changes.iter().try_for_each(|(subject, changes)| check_size(state, subject, changes))
         })?;
+        let needs_memory = |(subject, changes): &(Subject, Vec<Change>)| {
+            self.view(subject, |_, entity| changes.iter().any(|change| entity.needs_memory_for(change)))
+        };
+        if changes.iter().any(needs_memory) {
+            self.log.require_free_memory()?;
+        }
         self.log.write(changes).await
     }
 
@@ -139,6 +187,25 @@ impl Session {
     pub(super) fn view<T>(&self, subject: &Subject, read: impl FnOnce(&State, &Entity) -> T) -> T {
         self.log.read(|state| read(state, state.known(subject).unwrap_or(&Entity::default())))
     }
+}
+
+/// Returns the ID and the memory of a search result.
+pub(super) fn found((id, entity): (&str, &Entity)) -> (String, u64) {
+    (id.into(), entity.memory())
+}
+
+/// Charges a page of a response to the request.
+pub(super) async fn reserve_page(bytes: u64) -> Result<(), Problem> {
+    MemoryReservation::of_request().grow_to(bytes).await.map_err(|problem| {
+        if !problem.is(ErrorCode::NotEnoughMemory) {
+            return problem;
+        }
+        let detail = format!(
+            "this page needs about {} of memory, which this worker does not have: lower max_results",
+            size(bytes)
+        );
+        Problem::of(ErrorCode::NotEnoughMemory, detail)
+    })
 }
 
 pub(super) fn check_size(state: &State, subject: &Subject, changes: &[Change]) -> Result<(), Problem> {

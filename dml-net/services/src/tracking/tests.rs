@@ -78,6 +78,13 @@ fn the_state_does_not_depend_on_the_order_or_the_repetition_of_rows() {
 }
 
 #[test]
+fn a_place_identifies_its_point() {
+    for value in [0.0, -0.0, 1.5, -1.5, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
+        assert_eq!(Point::at(point(3, value).place()), point(3, value));
+    }
+}
+
+#[test]
 fn a_long_curve_keeps_its_range_in_any_order() {
     let curve = |steps: Vec<i64>| {
         let mut curve = ThinnedCurve::default();

@@ -136,7 +136,20 @@ pub(crate) struct PointSource {
     pub(crate) run: String,
 }
 
+/// A point's place in a history, which also identifies it: its time, its step, and the rank of its value.
+pub(crate) type Place = (i64, i64, (i64, bool));
+
 impl Point {
+    /// Returns the point of a run that has this [place](Self::place).
+    pub(crate) fn at((time, step, (rank, is_nan)): Place) -> Self {
+        let bits = if rank < 0 { rank ^ i64::MAX } else { rank };
+        Self { step, time, bits: if is_nan { f64::NAN.to_bits() } else { bits as u64 }, source: None }
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        (self.time, self.step, self.value_rank())
+    }
+
     pub(crate) fn value(&self) -> f64 {
         f64::from_bits(self.bits)
     }

@@ -1,6 +1,7 @@
 //! An owner's tracking log: the stream that holds it, and this worker's copy of its state.
 //!
-//! The state changes only by reading the stream, so it never shows a write that is not durable.
+//! The state changes only by reading the stream, so it never shows a write that is not durable. It is charged to the
+//! worker's memory budget, and dropped as a whole if it does not fit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +13,22 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::Digest;
-use dml_net_protocol::problem::Problem;
-use dml_net_worker::streams::{RowSink, Stream, Streams, now_ms, positions};
+use dml_core::{Digest, ErrorCode};
+use dml_net_protocol::{format::size, problem::Problem};
+use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
+use dml_net_worker::{
+    WorkerState,
+    streams::{RowSink, Stream, Streams, now_ms, positions},
+};
 use tokio::{
+    runtime::Handle,
     sync::oneshot,
     time::{Instant, sleep},
 };
 
 use super::{
     change::{Change, Row, Rows, Subject},
+    histories::HistoryCache,
     state::State,
 };
 
@@ -31,31 +38,59 @@ pub(crate) const STREAM: &str = "tracking";
 /// The time without a request after which a worker drops its copy of a state.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// The memory that states may take even if deployed models fill the budget. It fits the budget's lane for small uses.
+const MIN_MEMORY_LIMIT: u64 = 12 << 20;
+
 /// The logs that this worker has open, by owner, with the time of their last use.
 #[derive(Default)]
 pub(crate) struct TrackingLogs(Mutex<BTreeMap<String, (Arc<Log>, Instant)>>);
 
 impl TrackingLogs {
-    pub(crate) fn open(self: &Arc<Self>, streams: &Arc<Streams>, owner: &str) -> Arc<Log> {
+    pub(crate) fn open(self: &Arc<Self>, worker: &WorkerState, owner: &str) -> Arc<Log> {
         let mut logs = self.0.lock().expect("lock poisoned");
         let (log, used_at) = logs.entry(owner.into()).or_insert_with(|| {
-            tokio::spawn(Self::close_when_idle(Arc::downgrade(self), owner.into()));
-            (Arc::new(Log::new(streams.clone(), owner)), Instant::now())
+            let log = Arc::new(Log::new(Arc::downgrade(self), worker, owner));
+            tokio::spawn(Self::close_when_idle(Arc::downgrade(self), Arc::downgrade(&log)));
+            (log, Instant::now())
         });
         *used_at = Instant::now();
         log.clone()
     }
 
-    async fn close_when_idle(logs: Weak<Self>, owner: String) {
-        loop {
+    async fn close_when_idle(logs: Weak<Self>, log: Weak<Log>) {
+        while log.strong_count() > 0 {
             sleep(IDLE_TIMEOUT).await;
             let Some(logs) = logs.upgrade() else { return };
-            let mut logs = logs.0.lock().expect("lock poisoned");
-            if logs.get(&owner).is_none_or(|(_, used_at)| used_at.elapsed() >= IDLE_TIMEOUT) {
-                return drop(logs.remove(&owner));
-            }
+            logs.0.lock().expect("lock poisoned").retain(|_, (_, used_at)| used_at.elapsed() < IDLE_TIMEOUT);
         }
     }
+
+    /// Forgets a log. Its state is freed when the last request that uses it ends.
+    fn close(&self, log: &Log) {
+        self.0.lock().expect("lock poisoned").retain(|_, (open, _)| !std::ptr::eq(open.as_ref(), log));
+    }
+
+    /// Closes the least recently used log that no request is using. Returns `false` if there is none.
+    fn close_unused(&self) -> bool {
+        let mut logs = self.0.lock().expect("lock poisoned");
+        let unused = logs.iter().filter(|(_, (log, _))| Arc::strong_count(log) == 1);
+        let owner = unused.min_by_key(|(_, (_, used_at))| *used_at).map(|(owner, _)| owner.clone());
+        owner.is_some_and(|owner| logs.remove(&owner).is_some())
+    }
+}
+
+/// Returns the memory that the states of all owners may take together.
+fn memory_limit(budget: &MemoryBudget) -> u64 {
+    budget.ceiling(MemoryUse::Tracking).min(budget.capacity() / 4 * 3).max(MIN_MEMORY_LIMIT)
+}
+
+fn not_enough_memory(limit: u64) -> Problem {
+    let detail = format!(
+        "the tracked runs need more than the {} of memory that this worker has for them: give it more memory, or delete \
+         some runs and run `dml prune`",
+        size(limit)
+    );
+    Problem::of(ErrorCode::NotEnoughMemory, detail)
 }
 
 /// The rows of one request, and the channel for its outcome.
@@ -63,8 +98,11 @@ type PendingWrite = (Vec<Row>, oneshot::Sender<Result<(), Problem>>);
 
 pub(crate) struct Log {
     pub(crate) stream: Stream,
+    pub(crate) histories: Arc<HistoryCache>,
+    logs: Weak<TrackingLogs>,
     streams: Arc<Streams>,
     state: RwLock<State>,
+    memory: Reservation,
     /// The greatest order that this worker has read or assigned.
     order: AtomicI64,
     progress: tokio::sync::Mutex<ReadProgress>,
@@ -81,11 +119,14 @@ struct ReadProgress {
 }
 
 impl Log {
-    fn new(streams: Arc<Streams>, owner: &str) -> Self {
+    fn new(logs: Weak<TrackingLogs>, worker: &WorkerState, owner: &str) -> Self {
         Self {
             stream: Stream::new(Some(owner), STREAM, Duration::MAX),
-            streams,
+            histories: Arc::default(),
+            logs,
+            streams: worker.streams.clone(),
             state: RwLock::default(),
+            memory: worker.memory.reservation(MemoryUse::Tracking),
             order: AtomicI64::new(0),
             progress: tokio::sync::Mutex::default(),
             pending: Mutex::default(),
@@ -136,9 +177,53 @@ impl Log {
             let subject = rows.subject(row)?;
             let changes = rows.changes(row)?;
             self.order.fetch_max(order, SeqCst);
-            self.state.write().expect("lock poisoned").apply(subject, order, time, changes);
+            // Under one lock, so that a scan which starts later finds in the state every row that its cache has missed.
+            let mut state = self.state.write().expect("lock poisoned");
+            self.histories.apply(&subject, &changes);
+            state.apply(subject, order, time, changes);
         }
-        Ok(())
+        let Some(logs) = self.logs.upgrade() else { return Ok(()) };
+        self.reserve_state(&logs).inspect_err(|_| logs.close(self))
+    }
+
+    /// Adjusts the reservation to the state. It blocks the thread while others hold the memory.
+    fn reserve_state(&self, logs: &TrackingLogs) -> Result<(), Problem> {
+        let needed = self.read(|state| state.memory);
+        let reserved = self.memory.bytes();
+        // With some slack, most writes do not wait for the budget.
+        let wanted = needed + needed / 8;
+        if needed <= reserved {
+            self.memory.set(reserved.min(wanted));
+            return Ok(());
+        }
+        let budget = self.memory.budget();
+        let limit = memory_limit(budget);
+        if needed > limit {
+            return Err(not_enough_memory(limit));
+        }
+        let wanted = wanted.min(limit);
+        while budget.used(MemoryUse::Tracking).saturating_sub(reserved) + wanted > limit {
+            if !logs.close_unused() {
+                let detail = "other tracked runs are using the worker's memory: try again in a moment, or use another worker";
+                return Err(Problem::of(ErrorCode::TooMuchAtOnce, detail));
+            }
+        }
+        if self.memory.try_grow_to(wanted).is_ok() {
+            return Ok(());
+        }
+        // Requests hold memory while they wait for this state, so it must not wait for theirs.
+        let others =
+            [MemoryUse::Upload, MemoryUse::Work, MemoryUse::Step].map(|purpose| budget.used(purpose));
+        if wanted + others.iter().sum::<u64>() <= budget.ceiling(MemoryUse::Tracking) {
+            self.memory.set(wanted);
+        }
+        Handle::current().block_on(self.memory.grow_to(wanted))
+    }
+
+    /// Fails if the state may not grow. It can then still be loaded with what others have written meanwhile, and be pruned.
+    pub(crate) fn require_free_memory(&self) -> Result<(), Problem> {
+        let limit = memory_limit(self.memory.budget()) / 3 * 2;
+        if self.read(|state| state.memory) < limit { Ok(()) } else { Err(not_enough_memory(limit)) }
     }
 
     /// Stores changes atomically, and returns when they are durable. They override all that this worker has read.

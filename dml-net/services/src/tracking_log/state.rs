@@ -17,6 +17,10 @@ const CONFLICT_TAG: &str = "dml.conflict.";
 /// The memory of an entry of an [`Entity`], without its texts.
 const ENTRY_BYTES: usize = 100;
 
+/// The memory of an [`Entity`] without entries, and the further memory of the first nodes of its maps.
+const ENTITY_BYTES: usize = 640;
+const FIRST_NODES_BYTES: usize = 3072;
+
 /// A value with the order of its change. Of two, the greater is the later.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ordered<T> {
@@ -185,6 +189,26 @@ impl Entity {
         }
     }
 
+    /// Returns `true` if a change may take more memory, beyond that of a short text.
+    pub(crate) fn needs_memory_for(&self, change: &Change) -> bool {
+        if let Change::Tag(key, Some(value)) = change
+            && let Some(known) = self.tag(key)
+        {
+            return value.len() > known.len();
+        }
+        matches!(change, Change::Create(_) | Change::Tag(_, Some(_))) || self.grows_by(change)
+    }
+
+    /// Estimates the memory of this entity, in bytes.
+    pub(crate) fn memory(&self) -> u64 {
+        let Origin { artifacts, user, model_type, source_run, .. } = self.origin();
+        let texts = [&self.name.value, &self.description.value, artifacts, user, model_type, source_run];
+        let bytes = self.bytes + texts.into_iter().map(String::len).sum::<usize>();
+        let nodes = if self.is_purged { 0 } else { FIRST_NODES_BYTES };
+        // The allocator rounds sizes up, and the nodes of a B-tree are partly empty.
+        (ENTITY_BYTES + nodes + bytes + bytes / 3) as u64
+    }
+
     /// Returns roughly the memory of the entry that a change applies to, or 0 if there is none.
     fn entry_bytes(&self, change: &Change) -> usize {
         let text_bytes = match change {
@@ -230,6 +254,8 @@ pub(crate) struct State {
     pub(crate) count: usize,
     /// Roughly the memory of their entries.
     pub(crate) bytes: usize,
+    /// The sum of [`Entity::memory`].
+    pub(crate) memory: u64,
 }
 
 impl Default for State {
@@ -240,7 +266,8 @@ impl Default for State {
                 let entity = Entity::of([Change::Create(origin.into()), Change::Name(name.into())]);
                 (Kind::Experiment.of(id), Box::new(entity))
             });
-        Self { count: builtin.len(), bytes: 0, entities: builtin.into() }
+        let memory = builtin.iter().map(|(_, entity)| entity.memory()).sum();
+        Self { count: builtin.len(), bytes: 0, memory, entities: builtin.into() }
     }
 }
 
@@ -248,16 +275,19 @@ impl State {
     pub(crate) fn apply(&mut self, subject: Subject, order: i64, row_time: i64, changes: Vec<Change>) {
         let entity = self.entities.entry(subject).or_insert_with(|| {
             self.count += 1;
+            self.memory += Entity::default().memory();
             Box::default()
         });
         let was_purged = entity.is_purged;
         self.bytes -= entity.bytes;
+        self.memory -= entity.memory();
         for change in changes {
             entity.bytes -= entity.entry_bytes(&change);
             entity.apply(order, row_time, change.clone());
             entity.bytes += entity.entry_bytes(&change);
         }
         self.bytes += entity.bytes;
+        self.memory += entity.memory();
         self.count -= usize::from(entity.is_purged && !was_purged);
     }
 

@@ -30,17 +30,20 @@ pub enum MemoryUse {
     Step,
     /// A deployed model with its child processes.
     Model,
+    /// An owner's tracked runs.
+    Tracking,
 }
 
 impl MemoryUse {
     /// All uses, with their labels in metrics.
-    pub const LABELS: [(Self, &'static str); 6] = [
+    pub const LABELS: [(Self, &'static str); 7] = [
         (Self::Request, "requests"),
         (Self::Upload, "uploads"),
         (Self::Cache, "cached_models"),
         (Self::Work, "work"),
         (Self::Step, "steps"),
         (Self::Model, "deployed_models"),
+        (Self::Tracking, "tracking"),
     ];
 
     /// Ranks the uses by the time for which they keep their memory.
@@ -48,8 +51,13 @@ impl MemoryUse {
         match self {
             Self::Request | Self::Upload | Self::Cache => 0,
             Self::Work | Self::Step => 1,
-            Self::Model => 2,
+            Self::Model | Self::Tracking => 2,
         }
+    }
+
+    /// Returns `true` if this memory is held for too long for others to wait for it.
+    pub(super) fn is_resident(self) -> bool {
+        matches!(self, Self::Model | Self::Tracking)
     }
 }
 
@@ -97,25 +105,25 @@ impl Holders {
         self.by_id.values().filter(|holder| holder.wanted > 0)
     }
 
-    /// Returns the memory that steps and deployed models may hold together. Steps cannot take the rest, so their own
+    /// Returns the memory that steps and resident uses may hold together. Steps cannot take the rest, so their own
     /// requests cannot deadlock on them.
     fn step_limit(&self) -> u64 {
         self.capacity - (self.capacity / 3).min(MAX_REQUEST_SHARE)
     }
 
-    /// Returns the largest reservation that fits beside the deployed models.
+    /// Returns the largest reservation that fits beside the deployed models and the tracked runs.
     pub(super) fn ceiling(&self, purpose: MemoryUse) -> u64 {
         let limit = if purpose == MemoryUse::Step { self.step_limit() } else { self.capacity };
-        limit.saturating_sub(
-            self.sum(|other| other.purpose == MemoryUse::Model && purpose != MemoryUse::Model),
-        )
+        limit.saturating_sub(self.sum(|other| other.purpose.is_resident() && other.purpose != purpose))
     }
 
     /// Returns the memory beyond the capacity that a reservation may use because it is small, or 0.
     pub(super) fn lane(&self, holder: &Holder) -> u64 {
         let (max_bytes, lane) = match holder.purpose {
             MemoryUse::Request => (SMALL_REQUEST_BYTES, UPLOAD_LANE_BYTES + REQUEST_LANE_BYTES),
-            MemoryUse::Upload | MemoryUse::Cache | MemoryUse::Model => (UPLOAD_LANE_BYTES, UPLOAD_LANE_BYTES),
+            MemoryUse::Upload | MemoryUse::Cache | MemoryUse::Model | MemoryUse::Tracking => {
+                (UPLOAD_LANE_BYTES, UPLOAD_LANE_BYTES)
+            }
             MemoryUse::Work | MemoryUse::Step => (0, 0),
         };
         if self.has_lanes && holder.wanted <= max_bytes { lane } else { 0 }
@@ -134,8 +142,8 @@ impl Holders {
         if holder.purpose != MemoryUse::Step {
             return overall;
         }
-        let limited =
-            self.sum(|other| stays(other) && matches!(other.purpose, MemoryUse::Step | MemoryUse::Model));
+        let limited = self
+            .sum(|other| stays(other) && (other.purpose == MemoryUse::Step || other.purpose.is_resident()));
         overall.max(excess(limited, self.step_limit()))
     }
 
@@ -156,7 +164,7 @@ impl Holders {
 
         // Work in progress may pass, because finishing it frees memory.
         let is_in_progress = holder.bytes > UPLOAD_LANE_BYTES;
-        if next.is_none() || lane > 0 || is_in_progress || holder.purpose == MemoryUse::Model {
+        if next.is_none() || lane > 0 || is_in_progress || holder.purpose.is_resident() {
             let deficit = self.deficit(holder, |_| true);
             if deficit == 0 {
                 return Decision::Grant;

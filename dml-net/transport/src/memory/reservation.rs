@@ -123,8 +123,8 @@ impl Share {
             }
             Decision::TooLarge(ceiling) => {
                 let detail = format!(
-                    "this needs about {} of memory, but the worker has {} for it beside its deployed models: \
-                     process less data at a time, or use a worker with more memory",
+                    "this needs about {} of memory, but the worker has {} for it beside its deployed models and \
+                     tracked runs: process less data at a time, or use a worker with more memory",
                     size(bytes),
                     size(ceiling)
                 );
@@ -205,7 +205,9 @@ impl Reservation {
         }
         let budget = &self.0.budget.0;
         let max_wait = match self.0.purpose {
-            MemoryUse::Request | MemoryUse::Cache | MemoryUse::Model => MAX_REQUEST_WAIT,
+            MemoryUse::Request | MemoryUse::Cache | MemoryUse::Model | MemoryUse::Tracking => {
+                MAX_REQUEST_WAIT
+            }
             MemoryUse::Upload | MemoryUse::Work | MemoryUse::Step => MAX_WAIT,
         };
         let start = Instant::now();
@@ -229,7 +231,8 @@ impl Reservation {
     /// Lowers a size that fits into the machine but not into the budget, so that the activity runs almost alone.
     fn without_overdraft(&self, bytes: u64) -> u64 {
         // The cluster places work and deployments on another worker.
-        let is_overdraft = !matches!(self.0.purpose, MemoryUse::Work | MemoryUse::Model)
+        let is_overdraft = self.0.purpose != MemoryUse::Work
+            && !self.0.purpose.is_resident()
             && !self.covers(bytes)
             && bytes > self.budget().ceiling(self.0.purpose)
             && self.budget().can_overdraw(bytes.saturating_sub(self.bytes()));

@@ -212,15 +212,6 @@ impl Streams {
         StreamReader::open(&self.link, &stream.key, selection, Arc::new(unstored)).await
     }
 
-    /// Opens the stored rows of a range that the reachable db nodes have, which may not be all.
-    pub async fn read_reachable(
-        &self,
-        stream: &Stream,
-        selection: Selection,
-    ) -> Result<StreamReader, Problem> {
-        StreamReader::open(&self.link, &stream.key, selection, Arc::default()).await
-    }
-
     /// Fails if the reachable db nodes may lack some segments.
     pub async fn require_complete(&self) -> Result<(), Problem> {
         if self.link.may_lack_segments().await? {
