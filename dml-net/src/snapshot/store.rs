@@ -15,8 +15,9 @@ use axum::body::Bytes;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::{s3::Lifecycle, storage::Storage};
+use dml_store::{gitignore, private};
 
-use super::report::SnapshotError;
+use super::{files::DIRECTORIES, history::EARLIER, index::INDEX, report::SnapshotError};
 
 /// The number of resources that are transferred at once. Each holds one blob in memory.
 pub(super) const CONCURRENCY: usize = 8;
@@ -156,6 +157,20 @@ impl Store {
         }
     }
 
+    /// Lists the files of a snapshot in the `.gitignore` of its directory.
+    pub(super) async fn ignore_in_git(&self) -> Result<(), SnapshotError> {
+        let Some(directory) = self.as_directory() else { return Ok(()) };
+        // A directory such as `models` may also have the user's files, so the patterns match only names that are digests.
+        let digest = format!("{}*", "[0-9a-f]".repeat(12));
+        let mut patterns = Vec::from(DIRECTORIES.map(|name| format!("/{name}/{digest}")));
+        patterns.extend([format!("/{INDEX}"), format!("/{EARLIER}/*-[0-9]*.json"), "/format-1-*/".into()]);
+        // An interrupted save leaves temporary files.
+        patterns.push(".tmp??????".into());
+        with_file(directory.into(), private::create_dir_all).await?;
+        let root = directory.to_owned();
+        with_file(directory.join(gitignore::FILE), move |_: &Path| gitignore::add(&root, &patterns)).await
+    }
+
     /// Replaces a file atomically and durably.
     pub(super) async fn write(&self, file: &str, bytes: Bytes) -> Result<(), SnapshotError> {
         match &self.place {
@@ -182,10 +197,7 @@ fn list_files(directory: &Path) -> io::Result<Vec<Entry>> {
 /// Writes a file that only its owner can read.
 fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = path.parent().filter(|parent| parent != &Path::new("")).unwrap_or(Path::new("."));
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(directory)?;
+    private::create_dir_all(directory)?;
     // On Windows, `persist` accepts a long path only in the canonical form.
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.into());
     let mut file = tempfile::NamedTempFile::new_in(&directory)?;

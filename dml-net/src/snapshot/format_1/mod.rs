@@ -101,6 +101,7 @@ pub(super) async fn set_aside(store: &Store) -> Result<Option<String>, SnapshotE
             return Ok(None);
         }
         let aside = tempfile::Builder::new().prefix(&format!("{ASIDE}-")).tempdir_in(directory)?.keep();
+        dml_store::private::restrict(&aside);
         // Both formats keep their models in the same directory.
         fs::create_dir(aside.join("models"))?;
         for model in if_present(fs::read_dir(directory.join("models")))?.into_iter().flatten() {
