@@ -232,6 +232,9 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
         refusal(client.register("m", &NewModelVersion::new("new")).await),
         (409, "no-model-yet".into())
     );
+    client.cancel("new").await.unwrap();
+    let error = client.model("new").await.unwrap_err().to_string();
+    assert!(error.contains("has ended without a model"), "{error}");
 
     train(client, &request("prod", &["linear"])).await;
     train(client, &request("prod", &["ridge"])).await;

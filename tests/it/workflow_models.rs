@@ -94,7 +94,9 @@ async fn a_step_that_names_a_recipe_trains_with_the_current_one() {
     let source = format!(
         "name = 'old'\n[steps.fit]\ntrain = {{ {fit} }}\n[steps.search]\ntune = {{ {fit}, trials = 2 }}"
     );
+    assert_eq!(Vec::from_iter(check(&source).notes.into_iter().map(|note| note.code)), ["recipe-ignored"]);
     let run = succeed(&client, &source).await;
+    assert_eq!(client.workflow("old").await.unwrap().notes[0].code, "recipe-ignored");
     for step in ["fit", "search"] {
         assert_eq!(client.get_training(&text(&run, step, "training")).await.unwrap().recipe, 5);
         assert!(

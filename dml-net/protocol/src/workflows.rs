@@ -108,10 +108,25 @@ impl RunInputs {
     }
 }
 
-/// Returns warnings about triggers that may not fire when their author expects.
-pub fn trigger_warnings(triggers: &Triggers) -> Vec<Note> {
-    let Some(Schedule::Cron { expression, .. }) = &triggers.schedule else { return Vec::new() };
-    cron_warnings(expression)
+/// Returns the warning for a step's argument `recipe`.
+pub fn ignored_recipe(version: u64) -> Note {
+    let message = format!(
+        "recipe = {version} has no effect, because recipe {} always trains: remove it from the step",
+        dml_core::recipe::VERSION
+    );
+    Note::warning("recipe-ignored", message)
+}
+
+/// Returns warnings about arguments without an effect, and triggers that may not fire when their author expects.
+pub fn definition_warnings(definition: &Definition) -> Vec<Note> {
+    let trainings = definition.steps.iter().filter(|step| step.kind == "train" || step.kind == "tune");
+    let mut notes =
+        Vec::from_iter(trainings.filter_map(|step| step.arguments["recipe"].as_u64()).map(ignored_recipe));
+    notes.dedup();
+    if let Some(Schedule::Cron { expression, .. }) = &definition.triggers.schedule {
+        notes.extend(cron_warnings(expression));
+    }
+    notes
 }
 
 /// Returns a description of each trigger.

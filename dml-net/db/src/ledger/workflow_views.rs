@@ -17,8 +17,8 @@ use dml_net_protocol::{
         AttemptLog, ItemView, RunSummary, RunView, StepStatus, StepView, WorkflowVersionView, WorkflowView,
     },
     workflows::{
-        RunInputs, WorkflowQuery, WorkflowResponse, definition_view, describe_triggers, needs,
-        trigger_warnings,
+        RunInputs, WorkflowQuery, WorkflowResponse, definition_view, definition_warnings, describe_triggers,
+        needs,
     },
 };
 
@@ -62,7 +62,7 @@ fn distinct_notes(items: &[ItemView]) -> Vec<Note> {
 }
 
 fn warnings(workflow: &Workflow) -> Vec<Note> {
-    let mut notes = trigger_warnings(&workflow.current().definition.triggers);
+    let mut notes = definition_warnings(&workflow.current().definition);
     let displaced = workflow.displaced_runs();
     if displaced > 0 {
         let message = format!(

@@ -139,7 +139,7 @@ pub struct WorkflowView {
     /// The user's description and tags. Absent if there are none.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
-    /// Warnings about the triggers. Absent if there are none.
+    /// Warnings about the definition and its triggers. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
 }

@@ -136,8 +136,11 @@ async fn resolve_trained(cx: &Context, id_or_name: &str) -> Result<ResolvedModel
 
 async fn best_of_training(cx: &Context, id_or_name: &str, latest: Digest) -> Result<ResolvedModel, Problem> {
     let (snapshot, is_final) = serving_training(cx, id_or_name, latest).await?;
-    let detail =
-        format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
+    let detail = if snapshot.is_over() {
+        format!("the training '{id_or_name}' has ended without a model: check its errors and notes")
+    } else {
+        format!("the training '{id_or_name}' has no finished model yet: wait for it")
+    };
     let best =
         snapshot.leaderboard(cx).await?.best().ok_or_else(|| Problem::of(ErrorCode::NoModelYet, detail))?;
     let best = snapshot.training.spec.model_id(snapshot.id, best);

@@ -20,7 +20,7 @@ pub use self::syntax::schema;
 use dml_net_protocol::{
     format::parse_duration,
     view::{DefinitionError, WorkflowCheck},
-    workflows::{definition_view, trigger_warnings},
+    workflows::{definition_view, definition_warnings},
 };
 
 use self::{
@@ -60,7 +60,7 @@ pub fn check_with(source: &str, custom: &StepKinds) -> WorkflowCheck {
     match compile(source, custom) {
         Ok((name, definition)) => WorkflowCheck {
             errors: Vec::new(),
-            notes: trigger_warnings(&definition.triggers),
+            notes: definition_warnings(&definition),
             definition: Some(definition_view(&name, &definition)),
         },
         Err(errors) => WorkflowCheck { errors, definition: None, notes: Vec::new() },

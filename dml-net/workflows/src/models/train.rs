@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::metrics::Report;
-use dml_core::{Effort, Note, Params, RecordKind, Task, ledger::Reference, recipe::VERSION, training::State};
+use dml_core::{Effort, Params, RecordKind, Task, ledger::Reference, training::State};
 use dml_net_protocol::{
     format::{counted, metric, parse_duration},
     routes::FILE_PREFIX,
@@ -208,10 +208,7 @@ impl Step for Train {
 /// Warns that the argument `recipe` has no effect, if a step has it.
 pub(super) fn warn_of_recipe(context: &StepContext, stated: Option<u32>) {
     if let Some(version) = stated {
-        let message = format!(
-            "recipe = {version} has no effect, because recipe {VERSION} always trains: remove it from the step"
-        );
-        context.add_notes(&[Note::warning("recipe-ignored", message)]);
+        context.add_notes(&[dml_net_protocol::workflows::ignored_recipe(version.into())]);
     }
 }
 
