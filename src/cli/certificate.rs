@@ -186,9 +186,10 @@ fn save_certificate(console: &Console, identity: &Identity, out: &Path) -> Resul
 /// Lists a key in the `.gitignore` of its directory.
 fn ignore_in_git(key: &Path) -> Result<(), CliError> {
     let pattern = gitignore::literal(&key.file_name().unwrap_or_default().to_string_lossy());
-    gitignore::add(&key.with_file_name(""), &[pattern]).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => CliError::file(key, &error),
-        _ => CliError::file(&key.with_file_name(gitignore::FILE), &error),
+    let file = key.with_file_name(gitignore::FILE);
+    gitignore::add(&key.with_file_name(""), &[pattern]).map_err(|error| {
+        let is_directory_missing = error.kind() == std::io::ErrorKind::NotFound;
+        CliError::file(if is_directory_missing { key } else { &file }, &error)
     })
 }
 
