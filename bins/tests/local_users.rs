@@ -9,8 +9,9 @@ use crate::support::{
 
 /// Starts a server, and returns its address and the path of its URL.
 fn serve(machine: &mut Machine, options: &str) -> (SocketAddr, String) {
-    let printed = machine.serve(&format!("up --local-users secret-url {options}"));
-    let url = printed.split(' ').find_map(|word| word.strip_prefix("http://")).unwrap();
+    let printed = machine.serve(&format!("up --local-users secret-url --json {options}"));
+    let printed: serde_json::Value = serde_json::from_str(&printed).unwrap();
+    let url = printed["url"].as_str().unwrap().strip_prefix("http://").unwrap();
     let (address, path) = url.split_at(url.find('/').unwrap());
     (address.parse().unwrap(), path.into())
 }
@@ -50,4 +51,16 @@ fn the_secret_follows_a_path_prefix() {
     for target in [path.as_str(), path.strip_prefix("/team").unwrap()] {
         assert!(get(address, target).1.contains(&format!("href=\"{path}/")), "{target}");
     }
+}
+
+#[test]
+fn no_log_gets_the_secret_url() {
+    let mut machine = Machine::local();
+    let printed = machine.serve("up --local-users secret-url");
+    let profile = std::fs::read(machine.path(".dml/endpoint/holder.json")).unwrap();
+    let profile: serde_json::Value = serde_json::from_slice(&profile).unwrap();
+    let (_, secret) = profile["server"]["url"].as_str().unwrap().rsplit_once('/').unwrap();
+    let refusal = String::from_utf8(machine.command("up --workers 2").output().unwrap().stderr).unwrap();
+    assert!(refusal.contains("stop it"), "{refusal}");
+    assert!(!printed.contains(secret) && !refusal.contains(secret), "{printed}{refusal}");
 }

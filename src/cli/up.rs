@@ -148,6 +148,11 @@ pub(crate) async fn run(
         &document,
         || {
             let data = data.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
+            if url != public_url && !console.shows_secrets() {
+                return format!(
+                    "serving {public_url} under a secret path, which only a terminal or --json shows; data is stored in {data}; press Ctrl-C to stop"
+                );
+            }
             if let Some(Profile { pid, .. }) = &holder {
                 return format!(
                     "serving {url} through process {pid}, which has {data} open; this one takes over when that ends; press Ctrl-C to stop"

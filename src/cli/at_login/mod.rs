@@ -98,7 +98,7 @@ async fn install(console: &Console, connection: &ConnectOptions, args: &UpArgs) 
         let outcome = if console.shows_secrets() {
             format!("It is running now. This link opens its console:\n\n  {link}")
         } else {
-            "It is running now. To see the link to its console, run `dml up` in a terminal.".into()
+            "It is running now. To see the link to its console, repeat this command in a terminal.".into()
         };
         (Some(link), outcome)
     };

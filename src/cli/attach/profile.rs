@@ -183,12 +183,15 @@ impl Profile {
         let mut remedies =
             vec![if holder.is_server() { "stop it".into() } else { "wait until it ends".to_string() }];
         remedies.extend(remedy.map(String::from));
-        remedies.extend(holder.url().map(|url| match self.is_server() {
+        // The link and the path of an owner's URL are secrets, and must not reach a log.
+        let shows_secrets = io::IsTerminal::is_terminal(&io::stderr());
+        let is_owner_only = holder.server.as_ref().is_some_and(|server| server.is_owner_only);
+        let url = holder.url().filter(|url| shows_secrets || !is_owner_only || url.matches('/').count() == 2);
+        remedies.extend(url.map(|url| match self.is_server() {
             true => format!("use it at {url}"),
             false => format!("accept its options with --cluster {url}"),
         }));
-        // The link is a secret, and must not reach a log.
-        let link = holder.console.as_ref().filter(|_| io::IsTerminal::is_terminal(&io::stderr()));
+        let link = holder.console.as_ref().filter(|_| shows_secrets);
         remedies.extend(link.map(|link| format!("open its console at {link}")));
         Err(CliError::failed(message).hint(remedies.join(", or ")))
     }
