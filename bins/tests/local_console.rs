@@ -124,12 +124,13 @@ async fn a_member_administers_with_one_token_while_the_other_is_down() {
     let tokens = || first.json("token ls").to_string().matches("console-link").count();
     let browser = Browser::sign_in(&printed).await;
     browser.ok("GET", "datasets", "").await;
-    assert_eq!(tokens(), 0);
+    // The link `console` of `--json` has the first.
+    assert_eq!(tokens(), 1);
     for _ in 0..2 {
         // Db nodes search their logs only for an administrator.
         let page = browser.ok("GET", "logs?pattern=serving", "").await;
         assert!(page.contains("https://127.0.0.1") && !page.contains("only administrators"), "{page}");
-        assert_eq!(tokens(), 1);
+        assert_eq!(tokens(), 2);
     }
 }
 

@@ -39,12 +39,15 @@ pub(super) async fn run(
     output: Option<&Path>,
 ) -> Result<(), CliError> {
     let console = session.console;
+    let mut inputs = files.iter().map(|file| (file, read(session, file))).peekable();
+    // Until the first request, Ctrl-C kills the process. It must not leave a temporary file while it waits for stdin.
+    inputs.peek();
     let output_file = output.map(TableFile::create).transpose()?;
     let mut results = Vec::new();
     let mut failures = Vec::new();
     let bar = progress::files(console, "querying", files.len());
-    for file in files {
-        let outcome = match read(session, file) {
+    for (file, content) in inputs {
+        let outcome = match content {
             Ok(content) => {
                 let response = session
                     .client
