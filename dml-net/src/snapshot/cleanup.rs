@@ -39,7 +39,6 @@ pub(super) struct Marker<'a> {
 impl<'a> Marker<'a> {
     /// Marks a save, and returns when no cleanup deletes files.
     pub(super) async fn of_save(store: &'a Store) -> Result<Self, SnapshotError> {
-        store.ignore_in_git().await?;
         let marker = Self::write(store, SAVE).await?;
         for waited in 0..BATCH_SECONDS {
             if !marker.sees_other(CLEANUP).await? {

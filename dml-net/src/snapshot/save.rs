@@ -61,6 +61,7 @@ pub(super) async fn run(
     client: &Client,
     options: SaveOptions,
 ) -> Result<Report, SnapshotError> {
+    store.ignore_in_git().await?;
     let marker = Marker::of_save(store).await?;
     let result = save(store, client, options, &marker).await;
     marker.remove().await;
