@@ -5,16 +5,12 @@ use std::collections::BTreeSet;
 use dml::{
     Client,
     net::workflows::WorkflowOptions,
-    view::{
-        NewModelVersion, NewRun, NewTask, NewWorkflow, Paging, PredictionRequest, Protection, PruneRequest,
-        RunState,
-    },
+    view::{NewModelVersion, NewRun, NewTask, NewWorkflow, Paging, Protection, PruneRequest, RunState},
 };
 
 use crate::{
-    common::{self, houses, upload},
+    common::{houses, upload},
     deployments::{deploy, train, until, with_models},
-    files::call,
     workflow_models::outputs,
     workflow_support::{cluster, succeed, wait},
 };
@@ -171,45 +167,4 @@ async fn a_prune_removes_what_its_dry_run_lists_and_nothing_in_use() {
     expected.remove(&unused);
     assert_eq!(everything(client).await, expected);
     assert_eq!(client.file_versions("notes.csv", &Default::default()).await.unwrap().items.len(), 1);
-}
-
-#[tokio::test]
-async fn queries_and_downloads_count_as_uses() {
-    let cluster = common::cluster(1, 1);
-    let client = &cluster.client;
-    upload(client, "houses", houses()).await;
-    for (name, rows) in [("downloaded", 10), ("browsed", 11), ("scored", 12)] {
-        upload(client, name, first_houses(rows)).await;
-    }
-    train(client, "ridge").await;
-    train(client, "decision_tree").await;
-    let mut batch = PredictionRequest::new("ridge", "houses");
-    batch.name = Some("batch".into());
-    let batch = client.create_prediction(&batch).await.unwrap().id.to_string();
-    client.watch_prediction(&batch, |_| ()).await.unwrap();
-
-    let mut request = PruneRequest::new("0s");
-    request.dry_run = true;
-    let last_use = async |name: &str| {
-        let items = client.prune(&request).await.unwrap().items;
-        items.into_iter().find(|item| item.name.as_deref() == Some(name)).map(|item| item.used_ms)
-    };
-    for (name, method, path, body) in [
-        ("downloaded", "GET", "/v1/datasets/downloaded/content", ""),
-        ("browsed", "GET", "/v1/datasets/browsed/rows", ""),
-        ("decision_tree", "GET", "/v1/models/decision_tree/download", ""),
-        ("batch", "GET", "/v1/predictions/batch/results", ""),
-        ("ridge", "POST", "/v1/models/ridge/predict", r#"{"rows": [{"lotsize": 5000, "bedrooms": 3}]}"#),
-        ("scored", "POST", "/v1/models/ridge/evaluate", r#"{"dataset": "scored"}"#),
-    ] {
-        let before = until("it is unused", async || last_use(name).await).await;
-        // Reads within a second of a counted one are not counted again.
-        until(path, async || {
-            let response =
-                call(&cluster.api, method, path, &[("content-type", "application/json")], body).await;
-            assert!(response.status().is_success(), "{path}: {response:?}");
-            last_use(name).await.filter(|used_ms| *used_ms > before)
-        })
-        .await;
-    }
 }

@@ -46,8 +46,6 @@ struct ApiCacheState {
     named_trainings: TtlMap<Arc<[Digest]>>,
     /// Serialized views of resources that no longer change, by record kind.
     responses: BTreeMap<&'static str, TtlMap<Bytes>>,
-    /// The resources whose reads have just been counted as a use. It is common to all owners, and outlasts an invalidation.
-    counted_reads: TtlMap<()>,
     /// Number of invalidations so far.
     epoch: u64,
 }
@@ -153,17 +151,6 @@ impl ApiCache {
             state.responses.entry(kind.name()).or_default().insert(&self.key(key), bytes.clone());
         }
         CachedJson(bytes)
-    }
-
-    /// Returns `true` for one read of a resource per [`TTL`].
-    pub(crate) fn should_count_read(&self, id: Digest) -> bool {
-        let key = id.to_string();
-        let mut state = self.lock();
-        let is_due = state.counted_reads.get(&key).is_none();
-        if is_due {
-            state.counted_reads.insert(&key, ());
-        }
-        is_due
     }
 
     /// Clears the cache and advances the epoch. Call after a write.

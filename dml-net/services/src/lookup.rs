@@ -169,36 +169,6 @@ pub(super) async fn mark_used(cx: &Context, id: Digest) -> Result<(), Problem> {
     accepted(cx.worker.link.ask(&request).await?).map(drop)
 }
 
-/// The time for which a read waits until it has been counted.
-const COUNT_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Counts a query or a download as a use of a resource that the user may read, at most once a second per worker. The
-/// read goes on if that fails.
-pub(super) async fn count_read(cx: &Context, id: Digest) {
-    // A run has marked whatever it has resolved.
-    if cx.user.actor.run.is_some() || !cx.cache.should_count_read(id) {
-        return;
-    }
-    let cx = cx.clone();
-    let counting = tokio::spawn(async move {
-        if let Err(error) = mark_used(&cx, id).await {
-            tracing::debug!(%error, "failed to count a read as a use");
-        }
-    });
-    let _ = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
-}
-
-/// Like [`resolve_id`], for a request that reads the resource's rows.
-pub(super) async fn resolve_to_read(
-    cx: &Context,
-    kind: RecordKind,
-    id_or_name: &str,
-) -> Result<Digest, Problem> {
-    let id = resolve_id(cx, kind, id_or_name).await?;
-    count_read(cx, id).await;
-    Ok(id)
-}
-
 /// Resolves a name, ID or ID prefix to an ID. A run keeps whatever its steps resolve.
 pub(super) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str) -> Result<Digest, Problem> {
     let find = Request::Find { kind, text: id_or_name.into() };

@@ -41,7 +41,7 @@ use crate::{
     content::ContentReader,
     idempotency::IdempotencyKey,
     ledger::UserLedger,
-    lookup::{check_name, internal_error, resolve_id, resolve_to_read, unexpected_response},
+    lookup::{check_name, internal_error, resolve_id, unexpected_response},
     quotas::admission::{StorageQuota, admit_record},
 };
 
@@ -55,7 +55,7 @@ pub(crate) async fn resolve_dataset(
     model: Option<&ModelReader>,
 ) -> Result<DatasetView, Problem> {
     let Some(file) = text.strip_prefix(FILE_PREFIX) else {
-        return fetch(cx, resolve_to_read(cx, RecordKind::Dataset, text).await?).await;
+        return fetch(cx, resolve_id(cx, RecordKind::Dataset, text).await?).await;
     };
     // This creates a dataset, even on a route that otherwise only reads.
     cx.user.require(Scope::Write)?;
