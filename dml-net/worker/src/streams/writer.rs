@@ -241,6 +241,8 @@ impl Writer {
 
     /// Makes the running attempts to store a segment fail, and all later ones.
     pub(super) fn suspend(&self) {
+        // Those failures deserve no warning.
+        self.is_failing.store(true, Relaxed);
         self.is_suspended.send_replace(true);
     }
 
