@@ -228,13 +228,10 @@ async fn programs_with_one_file_name_stay_apart() {
     let steps =
         json!({"etl": step("etl"), "training": step("training"), "sh": step("sh"), "engine": step("engine")});
     let finished = run(&client, &definition(steps)).await;
-    for (name, program, warns) in
-        [("etl", &etl, false), ("training", &training, false), ("sh", &training, true)]
-    {
+    for (name, program) in [("etl", &etl), ("training", &training)] {
         assert!(log(&client, &finished, name).await.contains(&format!("ran {program}\n")), "{name}");
-        let notes = &finished.steps[name].status.notes;
-        assert_eq!(notes.iter().any(|note| note.warning && note.message.contains(&etl)), warns, "{name}");
     }
+    assert!(error(&finished, "sh").contains("several allowed programs have the name 'sh'"));
     assert!(error(&finished, "engine").contains("can only run an image"));
 }
 

@@ -145,7 +145,7 @@ def online_requests(workers, expected):
 def test_a_shared_cluster_with_a_sleeping_member(tmp_path, stack, uninterrupted):
     members = first, second, sleeper = [Node("dml", tmp_path / name, stack) for name in ("a", "b", "sleeper")]
     first.start("up", "--share")
-    until("the cluster is shared", lambda: "dml join" in first.log())
+    until("the cluster is shared", lambda: "serving" in first.log())
     second.start(*first.run("invite").split()[-2:])
     until("the second member has joined", lambda: "serving" in second.log())
     sleeper.start(*first.run("invite").split()[-2:], *TRAINER)
