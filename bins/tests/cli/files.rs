@@ -1,4 +1,4 @@
-//! What commands leave on disk, and who can read it.
+//! The files that commands leave on disk, and their permissions.
 
 use std::{
     fs::{self, Permissions},

@@ -95,7 +95,7 @@ pub(super) struct References {
     tracking: SavedTracking,
 }
 
-/// What an index has.
+/// The items of an index that others can refer to.
 struct Targets<'a> {
     resources: BTreeSet<Digest>,
     items: BTreeMap<&'a Key, &'a SavedState>,

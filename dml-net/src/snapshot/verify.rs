@@ -12,7 +12,7 @@ use super::{
     streams,
 };
 
-/// What a file of records holds.
+/// The content of a file of records.
 #[derive(Clone, Copy)]
 enum Held {
     Resource(Digest),
