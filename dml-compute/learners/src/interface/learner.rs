@@ -236,7 +236,7 @@ pub struct Fit<'a> {
     pub params: &'a Params,
     /// Seed for all randomness; see [`dml_core::rng`].
     pub seed: u64,
-    /// The job's rounds and work units. [`Plan::share`] returns the range assigned to a unit.
+    /// The job's rounds and work units. [`Plan::unit_range`] returns the range assigned to a unit.
     pub plan: Plan,
     /// The training rows.
     pub rows: &'a dyn Rows,
